@@ -134,7 +134,7 @@ impl Rates {
         let begun = self.clock.now();
         let mut open = self.open(holder.clone(), 1, begun);
         self.floods.stay(&holder, begun);
-        // Only a rate limit applies to commands, so they do not wait behind the backlog of a full window.
+        // Commands do not count towards the window, so they join the queue only if a rate applies.
         if let Some(shared) = self.rate(&holder).and_then(|_| self.line(&holder, begun)) {
             let own = self.named_line(&format!("{holder}\n{credential}").into(), begun);
             let _first_of_its_credential = own.lock().await;
@@ -212,7 +212,11 @@ impl Rates {
         };
         let parts = stream::unfold(Some((state, VecDeque::from(actions))), move |waiting| async move {
             let (mut state, mut rest) = waiting?;
-            let Some(part) = self.turn(holder, window, &mut state.next, &mut rest, begun + deadline / 2).await else {
+            let until = begun + deadline / 2;
+            // The previous part may have used up the time.
+            let has_time = self.clock.now() <= until;
+            let part = if has_time { self.turn(holder, window, &mut state.next, &mut rest, until).await } else { None };
+            let Some(part) = part else {
                 return Some((late(rest.into()), None));
             };
             // A throttled tenant is paced too, because its rate may exceed what a congested node can do.
@@ -220,7 +224,10 @@ impl Rates {
             let answers = self.start(window, part, (begun + deadline).saturating_sub(self.clock.now()), ask).boxed();
             Some((answers, (!rest.is_empty()).then_some((state, rest))))
         });
-        parts.buffered(BATCH_ACTIONS_MAX).concat().boxed().await
+        // Each part is retried separately, so concurrent parts can overtake each other. Only a tenant with
+        // a rate needs them, because its parts are too small to reach that rate one after another.
+        let concurrency = if self.rate(holder).is_some() { BATCH_ACTIONS_MAX } else { 1 };
+        parts.buffered(concurrency).concat().boxed().await
     }
 
     /// Waits while the node is congested and `window` is full, and returns how many actions may start.
@@ -228,8 +235,8 @@ impl Rates {
     async fn wait_for_room(&self, window: &Window, until: Duration) -> Option<usize> {
         while self.pacer.is_congested() {
             let now = self.clock.now();
-            if let Some(room) = window.room(now) {
-                return Some(room);
+            if let Some(size) = window.size_if_open(now) {
+                return Some(size);
             }
             // The congestion can end in any round, even if no action finishes.
             let left = until.checked_sub(now).filter(|left| !left.is_zero())?;
@@ -293,7 +300,7 @@ impl Rates {
 
     fn window(&self, holder: &Arc<str>, now: Duration) -> Arc<Window> {
         let mut windows = self.windows.lock();
-        // Scan only when the map has doubled, so that each new tenant costs constant time on average.
+        // Scan only at sizes that are powers of two, so that a growing map is rarely scanned.
         if windows.len() >= HOLDERS_TIDIED && windows.len().is_power_of_two() && !windows.contains_key(holder) {
             windows.retain(|_, window| Arc::strong_count(window) > 1 || !window.is_idle(now));
         }
@@ -355,6 +362,14 @@ mod tests {
         let rates = Rates::new(0, Arc::default(), Arc::new(RealClock::new()));
         rates.pacer.record_scheduling_delay(Duration::from_secs(1));
         rates
+    }
+
+    /// Ends the congestion after 900 ms.
+    async fn end_congestion(rates: &Rates) {
+        rates.clock.sleep(Duration::from_millis(900)).await;
+        while rates.pacer.is_congested() {
+            rates.pacer.record_scheduling_delay(Duration::ZERO);
+        }
     }
 
     /// Submits an action with the request id `id`, and appends the id to `passed` if the action reaches
@@ -425,11 +440,11 @@ mod tests {
     async fn a_congested_node_limits_the_actions_that_one_tenant_has_in_progress() {
         let rates = congested();
 
-        // Actions that are still queued after 5 s, which is half of the deadline, never start.
-        let (heavy, modest) =
-            tokio::join!(parts(&rates, "heavy", 500, 3_000, true), parts(&rates, "modest", 60, 0, false));
+        let heavy = join_all((0..3).map(|_| parts(&rates, "heavy", 64, 3_000, true)));
+        let (heavy, modest) = tokio::join!(heavy, parts(&rates, "modest", 60, 0, false));
 
-        assert_eq!(heavy, [(64, 0), (64, 3_000)]);
+        // Actions that are still queued after 5 s, which is half of the deadline, never start.
+        assert_eq!(heavy.concat(), [(64, 0), (64, 3_000)]);
         assert_eq!(modest, [(60, 0)]);
     }
 
@@ -439,24 +454,28 @@ mod tests {
             let rates = Rates::new(0, Arc::default(), Arc::new(RealClock::new()));
             assert_eq!(parts(&rates, "heavy", 500, 0, fails).await, [(500, 0)]);
 
-            rates.pacer.record_scheduling_delay(Duration::from_secs(1));
-            assert_eq!(parts(&rates, "heavy", 1_000, 0, fails).await[0], (window, 0));
+            let now = rates.clock.now();
+            assert_eq!(rates.window(&"heavy".into(), now).size_if_open(now), Some(window));
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_full_window_stops_applying_when_the_congestion_ends() {
         let rates = congested();
-        let calm = async {
-            rates.clock.sleep(Duration::from_millis(900)).await;
-            while rates.pacer.is_congested() {
-                rates.pacer.record_scheduling_delay(Duration::ZERO);
-            }
-        };
 
-        let (parts, ()) = tokio::join!(parts(&rates, "heavy", 500, 8_000, false), calm);
+        let heavy = join_all((0..2).map(|_| parts(&rates, "heavy", 64, 8_000, false)));
+        let (heavy, ()) = tokio::join!(heavy, end_congestion(&rates));
 
-        assert_eq!(parts, [(64, 0), (436, 1_000)]);
+        assert_eq!(heavy.concat(), [(64, 0), (64, 1_000)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_parts_of_a_batch_do_not_overlap_even_if_the_congestion_ends() {
+        let rates = congested();
+
+        let (parts, ()) = tokio::join!(parts(&rates, "heavy", 500, 2_000, false), end_congestion(&rates));
+
+        assert_eq!(parts, [(64, 0), (436, 2_000)]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -9,6 +9,9 @@
 //! therefore the recent throughput multiplied by [`LATENCY_TARGET`]. It grows while actions take less
 //! than the target, and shrinks while they take longer. For example, a tenant that gets 200 decisions
 //! per second may have 200 actions in progress.
+//!
+//! A batch starts as soon as there is any room, so up to twice the window can be in progress. A batch is
+//! split only if it is larger than the whole window.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +22,7 @@ use tokio::sync::Notify;
 /// The time that an admitted action should take at most. It is well above the round trip between
 /// distant regions, and well below the default deadline.
 const LATENCY_TARGET: Duration = Duration::from_secs(1);
-/// The smallest window, and the smallest part into which a batch is split. Smaller ones would lead to
-/// small Raft entries, which cost more per action.
+/// The smallest window. A smaller one would lead to small Raft entries, which cost more per action.
 const ACTIONS_MIN: usize = 16;
 /// The smallest window of a tenant that has nothing in progress, so that a short burst starts at once.
 const ACTIONS_INITIAL: usize = 64;
@@ -35,7 +37,7 @@ pub struct Window {
 #[derive(Debug, Default)]
 struct State {
     in_progress: usize,
-    /// The size of the window as of `updated_at`. Each decision adds 1 to it, and it decays
+    /// The size of the window as of `updated_at`. Each decision adds up to 1 to it, and it decays
     /// exponentially with [`LATENCY_TARGET`] as the time constant.
     size: f64,
     updated_at: Duration,
@@ -51,12 +53,12 @@ impl State {
 }
 
 impl Window {
-    /// Returns how many actions may start, or `None` if the window is full.
-    pub fn room(&self, now: Duration) -> Option<usize> {
+    /// Returns the size of the window in actions, or `None` if the window is full.
+    pub fn size_if_open(&self, now: Duration) -> Option<usize> {
         let mut state = self.state.lock();
         state.update(now);
-        let room = (state.size.round() as usize).max(ACTIONS_MIN).saturating_sub(state.in_progress);
-        (room > 0).then_some(room.max(ACTIONS_MIN))
+        let size = (state.size.round() as usize).max(ACTIONS_MIN);
+        (state.in_progress < size).then_some(size)
     }
 
     /// Returns `true` if the window does not differ from a new one.
@@ -67,7 +69,7 @@ impl Window {
     }
 
     /// Waits until some actions have finished. Only one task may wait at a time, and it must call
-    /// [`Self::room`] again afterwards.
+    /// [`Self::size_if_open`] again afterwards.
     pub async fn finished(&self) {
         self.finished.notified().await;
     }
@@ -77,7 +79,7 @@ impl Window {
         let mut state = self.state.lock();
         state.update(now);
         state.in_progress += actions;
-        InProgress { window: self.clone(), actions }
+        InProgress { window: self.clone(), actions, started_at: now }
     }
 }
 
@@ -85,14 +87,19 @@ impl Window {
 pub struct InProgress {
     window: Arc<Window>,
     actions: usize,
+    started_at: Duration,
 }
 
 impl InProgress {
     /// Ends the actions, of which `decided` received a decision.
+    ///
+    /// Slow decisions count for less. Otherwise, actions that finish together would always make room
+    /// for as many new ones, however long they took.
     pub fn finish(self, decided: usize, now: Duration) {
         let mut state = self.window.state.lock();
         state.update(now);
-        state.size += decided as f64;
+        let latency = now.saturating_sub(self.started_at).max(LATENCY_TARGET);
+        state.size += decided as f64 * LATENCY_TARGET.div_duration_f64(latency);
     }
 }
 
@@ -111,20 +118,31 @@ mod tests {
     fn the_window_follows_the_rate_of_decisions() {
         let window = Arc::<Window>::default();
         let mut now = Duration::ZERO;
-        assert_eq!(window.room(now), Some(64));
+        assert_eq!(window.size_if_open(now), Some(64));
 
         for _ in 0..2_500 {
             now += Duration::from_millis(4);
             window.start(1, now).finish(1, now);
         }
-        assert!(window.room(now).is_some_and(|room| (249..=251).contains(&room)));
+        assert!(window.size_if_open(now).is_some_and(|size| (249..=251).contains(&size)));
         assert!(!window.is_idle(now));
 
         let stuck = window.start(16, now);
         now += Duration::from_secs(5);
-        assert_eq!(window.room(now), None);
+        assert_eq!(window.size_if_open(now), None);
 
         drop(stuck);
         assert!(window.is_idle(now));
+    }
+
+    #[test]
+    fn the_window_shrinks_if_slow_actions_finish_together() {
+        let window = Arc::<Window>::default();
+        let later = Duration::from_secs(4);
+
+        window.start(1_000, Duration::ZERO).finish(1_000, later);
+
+        let _running = window.start(300, later);
+        assert_eq!(window.size_if_open(later), None);
     }
 }
