@@ -79,8 +79,9 @@ pub struct Policy {
 const BUDGET_MAX: i64 = 100 * BUDGET_PER_RETRY;
 /// Cost of one retry, in budget units. Each attempt that gets a final response earns one unit.
 const BUDGET_PER_RETRY: i64 = 10;
-/// Maximum number of concurrent retries after `overloaded`, like `max_retries` in Envoy. Further
-/// retries wait in the client, so they cost the cluster nothing and follow the pace of its responses.
+/// Maximum number of actions that are retried at the same time after `overloaded`, like `max_retries`
+/// in Envoy. A larger batch is retried alone. Further retries wait in the client, so they cost the
+/// cluster nothing and follow the pace of its responses.
 const OVERLOAD_RETRIES_MAX: usize = 32;
 
 /// The endpoints of a cluster's nodes. Each call tries the endpoints in turn until it gets a final
@@ -148,7 +149,7 @@ impl ServerPool {
 
             let mut permit = None;
             if has_time && part.open.iter().any(|item| item.failures.last.code == Code::Overloaded) {
-                permit = self.admit_overload_retry(latest).await;
+                permit = self.admit_overload_retry(part.open.len(), latest).await;
                 has_time = permit.is_some();
             }
             if !has_time || !self.routes.advance(&mut part.walk) {
@@ -305,9 +306,10 @@ impl ServerPool {
         asked.map_or(paced, |asked| paced.max(asked + jittered(asked / 10)))
     }
 
-    /// Waits for a permit to retry after `overloaded`. Returns `None` if there is none by `latest`.
-    async fn admit_overload_retry(&self, latest: Instant) -> Option<SemaphorePermit<'_>> {
-        tokio::time::timeout_at(latest, self.overload_retries.acquire()).await.ok()?.ok()
+    /// Waits for a permit to retry `actions` after `overloaded`. Returns `None` if there is none by `latest`.
+    async fn admit_overload_retry(&self, actions: usize, latest: Instant) -> Option<SemaphorePermit<'_>> {
+        let permits = actions.min(OVERLOAD_RETRIES_MAX) as u32;
+        tokio::time::timeout_at(latest, self.overload_retries.acquire_many(permits)).await.ok()?.ok()
     }
 
     fn deposit(&self) {

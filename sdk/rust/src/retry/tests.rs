@@ -268,6 +268,15 @@ async fn retries_after_overload_wait_for_a_permit_and_first_attempts_do_not() {
     assert_eq!(asked(&log), [ids(0, &["x"]), ids(0, &["y"])], "the node that shed a request has no cooldown");
 }
 
+#[tokio::test]
+async fn a_retry_after_overload_needs_one_permit_for_each_action() {
+    let shedding: Script = [Ok(vec![Err(problem(Code::Overloaded)); 2]), Ok(vec![Ok(()); 2])].into();
+    let (servers, _) = servers(vec![shedding], 1_000);
+    let _other_retries = servers.overload_retries.acquire_many(OVERLOAD_RETRIES_MAX as u32 - 1).await.expect("permits");
+
+    assert_eq!(codes(&servers.decide(actions(&["x", "y"])).await), [Some(Code::Overloaded); 2]);
+}
+
 async fn settled(scripts: Vec<Script>, overall_ms: u64) -> (Option<Code>, Vec<usize>) {
     let (servers, log) = servers(scripts, overall_ms);
     let id = decision("x").decision_id;
