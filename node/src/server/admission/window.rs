@@ -10,8 +10,8 @@
 //! than the target, and shrinks while they take longer. For example, a tenant that gets 200 decisions
 //! per second may have 200 actions in progress.
 //!
-//! A batch starts as soon as there is any room, so up to twice the window can be in progress. A batch is
-//! split only if it is larger than the whole window.
+//! A batch starts as soon as there is any room, so up to twice the window can be in progress. The window
+//! splits only a batch that is larger than all of it.
 
 use std::sync::Arc;
 use std::time::Duration;
