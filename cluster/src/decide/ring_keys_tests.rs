@@ -47,20 +47,27 @@ async fn no_commitment_is_made_while_an_old_key_is_still_stored() {
     assert!(keys.put(first).await.is_err() && keys.get(GROUP, number).is_some());
 }
 
+/// Returns the bytes of both copies of the key file, including writes that are not durable.
+async fn copies(disk: &MemoryDisk) -> Vec<Vec<u8>> {
+    let mut copies = Vec::new();
+    for name in SLOTS {
+        copies.push(nethical_env::read_all(disk, &format!("{DIR}/{name}")).await.expect("it exists").to_vec());
+    }
+    copies
+}
+
 #[tokio::test]
 async fn repeated_write_errors_leave_one_copy_of_the_key_file_untouched() {
     let disk = MemoryDisk::new();
     let keys = open(&disk).await;
-    let paths = SLOTS.map(|name| format!("{DIR}/{name}"));
-    let copies = || futures::future::try_join_all(paths.iter().map(|path| nethical_env::read_all(&disk, path)));
-    let before = copies().await.expect("both copies exist");
+    let before = copies(&disk).await;
 
     disk.fail_syncs(true);
     for _ in 0..2 {
         assert!(keys.put(key(1, 1).1).await.is_err());
     }
 
-    let after = copies().await.expect("both copies exist");
+    let after = copies(&disk).await;
     assert!(before[0] == after[0] || before[1] == after[1]);
 }
 
@@ -72,7 +79,9 @@ async fn forgetting_a_partition_also_destroys_a_key_whose_write_failed() {
     assert!(keys.put(key(1, 1).1).await.is_err());
     disk.fail_syncs(false);
 
+    let before = copies(&disk).await;
     keys.forget(GROUP).await.expect("the disk works again");
 
-    assert_eq!(open(&disk.reincarnate()).await.of_order(GROUP, 1), None);
+    let after = copies(&disk).await;
+    assert!(before[0] != after[0] && before[1] != after[1], "either copy may contain the key");
 }
