@@ -16,7 +16,10 @@ use futures::future::BoxFuture;
 
 use nethical_audit::publish::Resource;
 use nethical_protocol::action::Action;
-use nethical_protocol::api::{Answered, GetCaller, GetStatus, ListLogins, ListMembers, Operation, RefusedCall, Route};
+use nethical_protocol::api::{
+    Answered, ConfirmClock, ConfirmDisks, GetBackup, GetCaller, GetStatus, ListLogins, ListMembers, ListTasks,
+    Operation, RefusedCall, Route,
+};
 use nethical_protocol::control::Proof;
 use nethical_protocol::control::caller::{Caller, Role};
 use nethical_protocol::decision::dry_run::DryRunAnswer;
@@ -177,11 +180,17 @@ pub trait Service: Send + Sync + 'static {
     fn handlers(&self) -> &Handlers;
 }
 
-/// Returns `true` for routes that a node serves even when it has lost contact with the control
-/// group and may have missed revocations. These routes are read-only. They only tell callers their
-/// own identity and why other requests are failing.
-pub fn is_served_in_outage(route: &Route) -> bool {
-    [GetStatus::ROUTE.name, GetCaller::ROUTE.name, ListLogins::ROUTE.name].contains(&route.name)
+/// Returns `true` if a node serves `route` to callers with `role` even when it has lost contact with
+/// the control group and may have missed revocations.
+///
+/// All callers may learn their own identity and why other requests are failing. The admin token may
+/// also inspect the members and the backup, and confirm what a restarted cluster cannot verify.
+pub fn is_served_in_outage(route: &Route, role: Role) -> bool {
+    let for_all = [GetStatus::ROUTE, GetCaller::ROUTE, ListLogins::ROUTE];
+    let for_recovery =
+        [ListMembers::ROUTE, ListTasks::ROUTE, GetBackup::ROUTE, ConfirmDisks::ROUTE, ConfirmClock::ROUTE];
+    let is_in = |routes: &[Route]| routes.iter().any(|listed| listed.name == route.name);
+    is_in(&for_all) || (role == Role::Root && is_in(&for_recovery))
 }
 
 impl dyn Service {
@@ -194,7 +203,8 @@ impl dyn Service {
     /// handler are passed through.
     pub async fn call<O: Operation>(&self, caller: &Arc<Caller>, mut operation: O) -> Result<O::Response, Problem> {
         match self.check_admitted(caller) {
-            Err(problem) if problem.code == Code::ControlGroupUnreachable && is_served_in_outage(&O::ROUTE) => {}
+            Err(problem)
+                if problem.code == Code::ControlGroupUnreachable && is_served_in_outage(&O::ROUTE, caller.role) => {}
             admitted => admitted?,
         }
         if let Some(record) = operation.authorize(caller)? {
@@ -210,8 +220,7 @@ impl dyn Service {
     /// # Errors
     /// Returns the same errors as [`Service::identify`].
     pub fn check_admitted(&self, caller: &Caller) -> Result<(), Problem> {
-        let is_irrevocable = matches!(caller.role, Role::Root | Role::Public) || caller.is_anonymous();
-        if is_irrevocable { Ok(()) } else { self.check_caller(caller) }
+        if caller.is_revocable() { self.check_caller(caller) } else { Ok(()) }
     }
 
     /// Fails if an audit record belongs to a tenant other than the caller's.

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 use nethical_env::Env;
 use nethical_protocol::api::*;
 use nethical_protocol::control::caller::{Caller, Permission, Role, forbidden};
@@ -11,6 +13,7 @@ use nethical_protocol::error::{Code, Problem};
 
 use crate::agents::Agents;
 use crate::api::Handlers;
+use crate::auth::admin_keys::AdminKeys;
 use crate::auth::credentials::issuers;
 use crate::auth::tickets::{RedeemRequestV1, RedeemResponseV1, Tickets};
 use crate::auth::tokens::Tokens;
@@ -22,6 +25,7 @@ use crate::rules::{ControlCommandV1, blocklist};
 use crate::runtime::machine::MachineStatus;
 use crate::runtime::rpc::rpcs;
 
+pub mod admin_keys;
 pub mod credentials;
 pub mod issuer_keys;
 pub mod tickets;
@@ -43,6 +47,8 @@ pub struct Auth {
     pub tokens: Tokens,
     /// Single-use tickets for login links.
     pub tickets: Tickets,
+    /// The last known admin keys, or `None` until they have been read from disk.
+    pub admin_keys: Mutex<Option<AdminKeys>>,
 }
 
 rpcs! {
@@ -131,9 +137,14 @@ fn role_of(auth: &Auth, caller: &Caller, id: &str) -> Result<Role, Problem> {
 
 /// Fails if a credential with `role` would have permissions that the caller does not have.
 fn check_role(caller: &Caller, role: Role) -> Result<(), Problem> {
-    match role == Role::ClusterAdmin && !caller.role.may(Permission::Operate) {
-        true => Err(forbidden("only a cluster_admin can create, rotate or revoke a cluster_admin credential")),
-        false => Ok(()),
+    match role {
+        Role::Root if caller.role != Role::Root => {
+            Err(forbidden("only an admin token can rotate or revoke an admin token"))
+        }
+        Role::ClusterAdmin if !caller.role.may(Permission::Operate) => {
+            Err(forbidden("only a cluster_admin can create, rotate or revoke a cluster_admin credential"))
+        }
+        _ => Ok(()),
     }
 }
 

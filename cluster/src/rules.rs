@@ -19,8 +19,9 @@ use std::ops::Deref;
 
 use nethical_protocol::action::money;
 use nethical_protocol::api::{EventType, PriceChange};
+use nethical_protocol::control::caller::Role;
 use nethical_protocol::control::{
-    Credential, HoldScope, HoldSpec, IssuerSpec, LimitEdit, LimitOwner, LimitSpec, TenantSpec,
+    Credential, CredentialMatch, HoldScope, HoldSpec, IssuerSpec, LimitEdit, LimitOwner, LimitSpec, TenantSpec,
 };
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
@@ -187,6 +188,8 @@ pub enum ControlCommandV1 {
         /// remains valid.
         replaces: Option<(String, u64)>,
     },
+    /// Registers the admin token with this digest, unless it has ever been registered before.
+    AddAdminToken(CredentialMatch),
     /// Revokes a credential.
     RevokeCredential {
         /// Id of the credential.
@@ -270,6 +273,7 @@ impl ControlCommandV1 {
             Self::PutCredential { credential, ttl_s, replaces } => {
                 credentials::put(state, credential, *ttl_s, replaces.as_ref())
             }
+            Self::AddAdminToken(mark) => Ok(credentials::add_admin_token(state, mark)),
             Self::RevokeCredential { id, .. } => credentials::revoke(state, id),
             Self::PutIssuer(spec) => credentials::issuers::put(state, spec),
             Self::RemoveIssuer { name, .. } => credentials::issuers::remove(state, name),
@@ -306,6 +310,7 @@ impl ControlCommandV1 {
                 | Self::LiftLegalHold { .. }
                 | Self::Signing(SigningCommandV1::Rotate { .. } | SigningCommandV1::Cosigner { .. })
                 | Self::PutCredential { .. }
+                | Self::AddAdminToken(_)
                 | Self::RevokeCredential { .. }
                 | Self::PutIssuer(_)
                 | Self::RemoveIssuer { .. }
@@ -327,6 +332,7 @@ impl ControlCommandV1 {
             Self::Signing(_) | Self::Topology(_) | Self::CloseErasures(_) => AckScope::Nobody,
             Self::PutCredential { .. } | Self::RevokeCredential { .. } if !is_planted => AckScope::Nodes,
             Self::PutIssuer(_) | Self::RemoveIssuer { .. } | Self::Block { .. } | Self::Unblock(_) => AckScope::Nodes,
+            Self::AddAdminToken(_) => AckScope::Nodes,
             Self::EndTenant(_) => AckScope::Everybody,
             _ => AckScope::Partitions,
         }
@@ -557,7 +563,8 @@ impl EventV1 {
     /// configuration or keep the cluster running must always be accepted.
     fn adds_rule(&self) -> bool {
         match self {
-            Self::Tenant { .. } | Self::Limit { .. } | Self::Credential { .. } | Self::Issuer(_) => true,
+            Self::Tenant { .. } | Self::Limit { .. } | Self::Issuer(_) => true,
+            Self::Credential { credential, .. } => credential.role != Role::Root,
             Self::Channel(_) | Self::Grant(_) => true,
             Self::Prices(change) => !change.set.is_empty(),
             Self::Quarantine(spec) => !spec.rules.is_empty(),

@@ -19,6 +19,6 @@ pub mod relay;
 pub mod report;
 pub mod rpc;
 pub mod spans;
-pub mod state_file;
+pub(crate) mod state_file;
 pub mod tasks;
 pub mod topology;

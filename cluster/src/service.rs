@@ -115,7 +115,7 @@ impl Service for ClusterService {
     }
 
     fn identify_as_last_known(&self, proof: &Proof) -> Option<Caller> {
-        credentials::identify_in(&self.auth, &self.auth.rules.view(), proof).ok()
+        credentials::identify_as_last_known(&self.auth, proof)
     }
 
     fn identify_or_wait<'a>(&'a self, proof: &'a Proof) -> Answer<'a, Caller> {

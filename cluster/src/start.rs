@@ -25,7 +25,7 @@ use crate::audit::proofs::{cluster_log, witness};
 use crate::audit::rotation;
 use crate::audit::signing::signing_seeds::SigningSeeds;
 use crate::audit::storage::{scrub, text_index, warm_tier};
-use crate::auth::issuer_keys;
+use crate::auth::{admin_keys, issuer_keys};
 use crate::backup;
 use crate::control::{compact, sync};
 use crate::decide::ring_keys::KekStore;
@@ -61,7 +61,7 @@ const ROUND: Duration = Duration::from_millis(500);
 type Start = fn(Arc<NodeHandles>) -> BoxFuture<'static, ()>;
 
 /// The supervised background tasks, with the names that are shown to operators.
-const MAINTENANCE: [(&str, Kind, Start); 23] = [
+const MAINTENANCE: [(&str, Kind, Start); 25] = [
     ("control-events", Kind::Writes, |handles| sync::run(handles.control.clone()).boxed()),
     ("control-compaction", Kind::Talks, |handles| compact::run(handles.control.clone()).boxed()),
     ("closed-erasures", Kind::Talks, |handles| close::run(handles.erasure.clone()).boxed()),
@@ -80,6 +80,8 @@ const MAINTENANCE: [(&str, Kind, Start); 23] = [
     ("cluster-log", Kind::Talks, |handles| cluster_log::gather(handles.proofs.clone()).boxed()),
     ("signing-keys", Kind::Writes, |handles| rotation::run(handles.rotation.clone()).boxed()),
     ("agent-homes", Kind::Talks, |handles| agents::homes::run(handles.agents.clone()).boxed()),
+    ("admin-token", Kind::Talks, |handles| admin_keys::register_token(handles.auth.clone()).boxed()),
+    ("admin-keys", Kind::Writes, |handles| admin_keys::persist(handles.auth.clone()).boxed()),
     ("issuer-keys", Kind::Talks, |handles| issuer_keys::run(handles.auth.clone()).boxed()),
     ("tenant-deletion", Kind::Talks, |handles| deletion::run(handles.tenants.clone()).boxed()),
     ("hourly-stats", Kind::Writes, |handles| sums::run(handles.stats.clone()).boxed()),

@@ -11,6 +11,7 @@
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::ring::RingNode;
 
+pub mod admin_token;
 pub mod check;
 pub mod file;
 pub mod keys;

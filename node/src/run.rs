@@ -39,7 +39,7 @@ use crate::ballast::{self, Ballast};
 use crate::bootstrap::LEFT;
 use crate::bootstrap::files::random;
 use crate::certs::Identity;
-use crate::config::{NodeConfig, PeerConfig};
+use crate::config::{NodeConfig, PeerConfig, admin_token};
 use crate::keyring::EncryptedKeyringFile;
 use crate::output::{Exit, stop};
 use crate::supervisor::tunnel::Tunnels;
@@ -353,6 +353,7 @@ fn options(config: &NodeConfig) -> Options {
         },
         bootstrap: config.bootstrap,
         open_tenants: config.admin_token.is_none(),
+        admin_token: config.admin_token.as_deref().map(admin_token::digest),
         proxies: config.proxies.clone(),
         has_http_tls: config.has_http_tls,
         public_url: config.public_url.clone().unwrap_or_default(),

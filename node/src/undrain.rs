@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Waits until the cluster is available, and then undrains this node if it is drained. A node that
 /// is leaving the cluster is not affected.
 pub async fn undrain_when_ready(service: Arc<dyn Service>, node: NodeId) {
-    let cluster = Arc::new(Caller::root(""));
+    let cluster = Arc::new(Caller::internal());
     let order = |dry_run| service.call(&cluster, UndrainMember { node, body: DryRun { dry_run } });
     loop {
         // Find out whether the node is drained from a dry run of the undrain operation. An ordinary

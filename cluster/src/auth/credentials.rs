@@ -6,16 +6,16 @@
 use std::sync::Arc;
 
 use nethical_protocol::api::{KeyList, KeySpec, KeyView, NewKey, Revocation, RotateKeySpec};
-use nethical_protocol::control::caller::{Caller, Permission, forbidden};
+use nethical_protocol::control::caller::{Caller, Permission, Role, forbidden};
 use nethical_protocol::control::{
-    AgentHome, ControlAck, Credential, CredentialMatch, KEY_PREFIX, Lineage, Proof, TenantSpec,
+    ADMIN_TOKEN_PREFIX, AgentHome, ControlAck, Credential, CredentialMatch, KEY_PREFIX, Lineage, Proof, TenantSpec,
 };
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::GROUPS_MAX;
 
 use crate::agents::homes;
-use crate::auth::Auth;
 use crate::auth::tokens::{is_token, refused};
+use crate::auth::{Auth, admin_keys};
 use crate::control::backed_up::{AwaitBackupRequestV1, backed_up};
 use crate::control::change::{await_revision, submit_change_as};
 use crate::rules::credentials::{caller_of, mark_of};
@@ -26,12 +26,30 @@ pub mod issuers;
 
 /// Authenticates a credential and returns the caller that it identifies.
 pub fn identify(auth: &Auth, proof: &Proof) -> Result<Caller, Problem> {
-    identify_in(auth, &*auth.rules.view_for_admission()?, proof)
+    let view = auth.rules.view_for_admission()?;
+    identify_in(auth, &view, proof).or_else(|problem| {
+        let configured = auth.rules.options.admin_token.as_ref();
+        if matches!(proof, Proof::Key(key) if configured == Some(&mark_of(key))) {
+            admin_keys::check_registered(&view, configured)?;
+        }
+        Err(problem)
+    })
+}
+
+/// Authenticates a credential with this node's last known credentials, however old they are.
+pub fn identify_as_last_known(auth: &Auth, proof: &Proof) -> Option<Caller> {
+    // The stored admin keys can be newer than the view, which is rebuilt after a restart.
+    let ordinary = identify_in(auth, &auth.rules.view(), proof).ok().filter(|caller| caller.role != Role::Root);
+    ordinary.or_else(|| {
+        let Proof::Key(key) = proof else { return None };
+        let configured = auth.rules.options.admin_token.as_ref();
+        auth.admin_keys.lock().as_ref()?.identify(key, configured, auth.env.clock.wall_ns())
+    })
 }
 
 /// Authenticates a credential against the given view of the control state, even if that view is
 /// stale.
-pub fn identify_in(auth: &Auth, view: &ControlView, proof: &Proof) -> Result<Caller, Problem> {
+fn identify_in(auth: &Auth, view: &ControlView, proof: &Proof) -> Result<Caller, Problem> {
     match proof {
         Proof::Key(text) if is_token(text) => auth.tokens.caller(view, &*auth.env.clock, text),
         _ => check(auth, view.credentials().proven(proof)).map(caller_of),
@@ -74,7 +92,7 @@ pub fn list(auth: &Auth, tenant: Option<&str>) -> KeyList {
 pub async fn create(auth: Arc<Auth>, caller: Arc<Caller>, spec: KeySpec) -> Result<NewKey, Problem> {
     let KeySpec { name, role, tenant, agents, groups, home, ttl_s, certificate } = spec;
     check_may_assign(&auth.rules.view(), &caller, &groups)?;
-    let (id, key) = fresh(&auth);
+    let (id, key) = fresh(&auth, role);
     let (mark, key) = match certificate {
         Some(name) => (CredentialMatch::Certificate(name), None),
         None => (mark_of(&key), Some(key)),
@@ -147,7 +165,7 @@ pub async fn rotate(auth: Arc<Auth>, caller: &Caller, old: String, spec: RotateK
     let clock = &auth.env.clock;
     let left_s = held.until_ns.saturating_sub(clock.wall_ns()).div_ceil(1_000_000_000);
     let ttl_s = if held.until_ns == 0 { 0 } else { left_s.max(1) };
-    let (id, key) = fresh(&auth);
+    let (id, key) = fresh(&auth, held.role);
     let credential =
         Credential { id, mark: mark_of(&key), by: caller.credential.clone(), lineage: lineage_of(caller), ..held };
     let made = put(&auth, credential, Some(key), ttl_s, Some((old, spec.overlap_s))).await?;
@@ -187,12 +205,13 @@ async fn put(
 }
 
 /// Generates a random credential id and an API key that contains the id.
-fn fresh(auth: &Auth) -> (String, String) {
+fn fresh(auth: &Auth, role: Role) -> (String, String) {
     let mut id = [0; 6];
     let mut secret = [0; 32];
     auth.env.scope.fill(&mut id);
     auth.env.scope.fill(&mut secret);
     let id = hex::encode(id);
-    let key = format!("{KEY_PREFIX}{id}_{}", hex::encode(secret));
+    let prefix = if role == Role::Root { ADMIN_TOKEN_PREFIX } else { KEY_PREFIX };
+    let key = format!("{prefix}{id}_{}", hex::encode(secret));
     (id, key)
 }

@@ -9,6 +9,7 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::status::ReadyCheck;
 use nethical_protocol::topology::MemberState;
 
+use crate::auth::admin_keys;
 use crate::decide::replica::PartitionReplica;
 use crate::membership::Membership;
 use crate::membership::diagnosis::BACKUP_OUTAGE;
@@ -27,6 +28,7 @@ impl Membership {
         let refusal = self.refusal.borrow().as_ref().map(Refusal::to_string);
         let fits = || Ok(self.home_warning().unwrap_or_else(|| "matches the cluster".to_owned()));
         let admits = self.rules.view_for_admission();
+        let admits = admits.and_then(|view| admin_keys::check_registered(&view, self.options.admin_token.as_ref()));
         let mut checks = vec![
             check("configuration", refusal.map_or_else(fits, Err)),
             check("bootstrap", self.check_bootstrap()),
@@ -34,7 +36,7 @@ impl Membership {
             check("disk", self.check_disk()),
             check("replicas", self.check_replicas()),
             check("leaders", self.check_leaders()),
-            check("control", admits.map(|_| "reached".to_owned()).map_err(|problem| problem.detail)),
+            check("control", admits.map(|()| "reached".to_owned()).map_err(|problem| problem.detail)),
             check("policy", self.check_policy()),
             check("signing-key", self.check_signing_key()),
             check("segment-writer", self.check_segment_writer()),

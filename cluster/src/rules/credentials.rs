@@ -9,7 +9,7 @@ use std::sync::Arc;
 use sha2::{Digest, Sha256};
 
 use nethical_protocol::control::caller::{Caller, Permission, Role, forbidden};
-use nethical_protocol::control::{Credential, CredentialMatch, KEY_PREFIX, Lineage, Proof};
+use nethical_protocol::control::{ADMIN_TOKEN_PREFIX, Credential, CredentialMatch, KEY_PREFIX, Lineage, Proof};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{CREDENTIAL_AGENTS_MAX, CREDENTIALS_PER_TENANT_MAX, KEY_OVERLAP_S_MAX, NAME_BYTES_MAX};
@@ -20,6 +20,9 @@ use crate::runtime::cbor::encoded_bytes;
 
 pub mod cascade;
 pub mod issuers;
+
+/// Id of a cluster's first admin token, and the name of all keys with the role `root`.
+pub const ADMIN_TOKEN_ID: &str = "admin-token";
 
 const SECOND_NS: u64 = 1_000_000_000;
 /// Number of recent cascading revocations whose results are retained, so that the response to the
@@ -47,6 +50,10 @@ pub struct Credentials {
     successors: Index<String>,
     /// The ids of the credentials whose expiry was set by a key rotation.
     replaced: Table<String, ()>,
+    /// The digest of every admin token that was ever registered, by id. Entries are never removed,
+    /// so that a node's configuration cannot bring a revoked token back.
+    #[serde(default)]
+    admin_tokens: Table<String, CredentialMatch>,
     pub(super) revoked: Tombstones<String, ()>,
     /// The results of recent cascading revocations, oldest first. Only responses use them, so
     /// snapshots omit them.
@@ -65,6 +72,9 @@ impl Credentials {
             EventV1::Credential { credential, replaces } => {
                 if let Some((old, until_ns)) = replaces {
                     self.set_expiry(old, *until_ns);
+                }
+                if credential.role == Role::Root && replaces.is_none() {
+                    self.admin_tokens.insert(credential.id.clone(), credential.mark.clone());
                 }
                 self.insert(credential);
             }
@@ -162,10 +172,14 @@ impl Credentials {
     pub fn proven(&self, proof: &Proof) -> Option<&Credential> {
         match proof {
             Proof::Key(key) => {
-                let (id, _) = key.strip_prefix(KEY_PREFIX)?.split_once('_')?;
+                let mark = mark_of(key);
+                let rest = key.strip_prefix(KEY_PREFIX).or_else(|| key.strip_prefix(ADMIN_TOKEN_PREFIX));
+                let own_id = rest.and_then(|rest| rest.split_once('_')).map(|(id, _)| id);
+                // An operator may choose any text as the admin token, so it does not contain its id.
+                let ids = own_id.into_iter().chain(self.admin_tokens.keys().map(String::as_str));
                 // This compares digests, which reveal nothing about the keys, so the comparison
                 // does not need to be constant-time.
-                self.get(id).filter(|held| held.mark == mark_of(key))
+                ids.filter_map(|id| self.get(id)).find(|held| held.mark == mark)
             }
             Proof::Certificate(names) => {
                 let id = names.iter().find_map(|name| self.certificates.get(name))?;
@@ -188,6 +202,16 @@ impl Credentials {
     /// by expiry.
     pub(super) fn of_tenant(&self, tenant: &str) -> impl Iterator<Item = &Credential> {
         self.by_tenant.iter_in(tenant).filter_map(|((_, id), _)| self.get(id))
+    }
+
+    /// Returns the keys with the role `root`, including expired ones.
+    pub fn admin_keys(&self) -> impl Iterator<Item = &Credential> {
+        self.of_tenant("").filter(|held| held.role == Role::Root)
+    }
+
+    /// Returns the digest of every admin token that was ever registered, including revoked ones.
+    pub fn admin_tokens(&self) -> impl Iterator<Item = &CredentialMatch> {
+        self.admin_tokens.values()
     }
 
     fn bytes_of(&self, tenant: &str) -> u64 {
@@ -236,8 +260,12 @@ pub(super) fn put(
     ttl_s: u64,
     replaces: Option<&(String, u64)>,
 ) -> Result<Option<EventV1>, Problem> {
-    check(Some(state), asked)?;
     let held = state.credentials();
+    let old = replaces.and_then(|(old, _)| held.get(old));
+    let rotates_admin_key = asked.role == Role::Root && old.is_some_and(|old| old.role == Role::Root);
+    if !rotates_admin_key {
+        check(Some(state), asked)?;
+    }
     let now_ns = state.now_ns();
     if held.get(&asked.id).is_some() {
         return Ok(None);
@@ -262,6 +290,33 @@ pub(super) fn put(
     let credential = Credential { until_ns, since_ns: now_ns, lineage, ..asked.clone() };
     make_room(held, &credential, now_ns)?;
     Ok(Some(EventV1::Credential { credential, replaces }))
+}
+
+/// Returns the event that registers an admin token, or `None` if it has been registered before.
+pub(super) fn add_admin_token(state: &ControlState, mark: &CredentialMatch) -> Option<EventV1> {
+    let held = state.credentials();
+    if held.admin_tokens().any(|known| known == mark) {
+        return None;
+    }
+
+    let id = match held.admin_tokens.len() {
+        0 => ADMIN_TOKEN_ID.to_owned(),
+        count => format!("{ADMIN_TOKEN_ID}-{}", count + 1),
+    };
+    let credential = Credential {
+        id,
+        name: ADMIN_TOKEN_ID.to_owned(),
+        role: Role::Root,
+        tenant: String::new(),
+        agents: Vec::new(),
+        groups: Vec::new(),
+        mark: mark.clone(),
+        until_ns: 0,
+        since_ns: state.now_ns(),
+        by: String::new(),
+        lineage: Lineage { is_by_cluster: true, ..Lineage::default() },
+    };
+    Some(EventV1::Credential { credential, replaces: None })
 }
 
 /// Returns the revision at which a tenant named a new API key, or 0 if no tenant named it. A key
@@ -361,7 +416,7 @@ pub(crate) fn check(known: Option<&ControlState>, asked: &Credential) -> Result<
     check_name("the credential's name", &asked.name)?;
     // Every name that contains `:` is reserved, because callers with OIDC tokens are named
     // `issuer:name`, and a matching issuer could be registered later.
-    if asked.name == "admin-token" || asked.name.contains(':') {
+    if asked.name == ADMIN_TOKEN_ID || asked.name.contains(':') {
         return Err(invalid(format!(
             "a credential cannot be named {:?}: `admin-token` and names that contain `:` are reserved for tokens",
             asked.name

@@ -33,6 +33,7 @@ fn options(nodes: impl IntoIterator<Item = u64>) -> Options {
         timing: Timing::default(),
         bootstrap: true,
         open_tenants: false,
+        admin_token: None,
         proxies: Vec::new(),
         has_http_tls: false,
         copy_bytes_per_s: 0,

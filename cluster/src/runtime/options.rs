@@ -2,6 +2,7 @@
 //! uses.
 
 use nethical_audit::note::{KeyKind, VerifierKey};
+use nethical_protocol::control::CredentialMatch;
 use nethical_protocol::detector::DetectorOptions;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::network::Network;
@@ -47,6 +48,8 @@ pub struct Options {
     pub bootstrap: bool,
     /// Whether an unknown tenant is created automatically on first use, as in development clusters.
     pub open_tenants: bool,
+    /// Digest of the admin token in this node's configuration. See [`crate::auth::admin_keys`].
+    pub admin_token: Option<CredentialMatch>,
     /// Networks of the proxies in front of the listeners. All clients behind a proxy appear to have
     /// the same address.
     pub proxies: Vec<Network>,

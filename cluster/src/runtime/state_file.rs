@@ -20,7 +20,7 @@ pub(super) const DIR: &str = "state";
 pub(super) struct UnsupportedFormat(&'static str);
 
 /// A file that stores a single message.
-pub(super) struct StateFile {
+pub(crate) struct StateFile {
     /// File name within the `state` directory.
     pub name: &'static str,
     /// The frame kind that identifies the type of the file's contents.

@@ -101,7 +101,7 @@ mod tests {
         assert!(config.joined && !config.bootstrap && config.partitions.is_none());
         assert_eq!((config.node, config.cluster.as_str(), config.replicas), (NodeId(3), "zoo", 3));
         assert_eq!((config.home(), config.zone.as_str()), (abroad, "a"));
-        assert_eq!(config.admin_token.as_deref(), Some(plan.admin_token.as_str()));
+        assert_eq!(config.admin_token, Some(crate::config::admin_token::hashed(&plan.admin_token)));
         assert_eq!(config.peers.iter().map(|peer| peer.id.0).collect::<Vec<_>>(), [1, 2, 3]);
         assert_eq!(config.http_listen.to_string(), "[::]:8000");
         assert!(config.has_http_tls && home.authority.aliases == plan.aliases, "as the first nodes");

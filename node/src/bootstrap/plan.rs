@@ -18,7 +18,7 @@ use nethical_protocol::topology::{RoundTrips, Topology};
 use super::files::{make, new_admin_token, replace, take_empty};
 use super::settings::{Settings, of_home, settings};
 use super::{REPLICAS, host, keys, provision};
-use crate::config::PeerConfig;
+use crate::config::{PeerConfig, admin_token};
 
 /// The HTTP, QUIC and peer ports of the first node on a host.
 const PORTS: [u16; 3] = [8000, 9000, 9100];
@@ -103,7 +103,11 @@ fn name(text: &str) -> Result<String, String> {
 
 /// Returns the given token, or generates a random token if `text` is [`GENERATED`].
 fn admin_token(text: &str) -> anyhow::Result<String> {
-    if text == GENERATED { new_admin_token() } else { Ok(text.to_owned()) }
+    if text == GENERATED {
+        return new_admin_token();
+    }
+    admin_token::check_token(text).map_err(anyhow::Error::msg)?;
+    Ok(text.to_owned())
 }
 
 impl Plan {
@@ -206,7 +210,7 @@ impl Plan {
             ("cluster.name", self.name.clone().unwrap_or_default()),
             ("cluster.replicas", REPLICAS.to_string()),
             ("cluster.bootstrap", true.to_string()),
-            ("listener.admin_token", self.admin_token.clone()),
+            ("listener.admin_token", admin_token::hashed(&self.admin_token)),
             ("tls.http", self.has_http_tls().to_string()),
         ]);
         shared.extend(of_home(&self.home(&self.regions[0])));
@@ -365,12 +369,12 @@ mod tests {
     }
 
     #[test]
-    fn a_weak_admin_token_gets_a_warning_that_does_not_show_it() {
-        for token in ["hunter2".to_owned(), "ab".repeat(32)] {
-            let (_, warnings) = checked(&Plan { admin_token: token.clone(), ..Plan::sample(&["127.0.0.1"], 1) });
-            assert!(warnings.len() == 1 && warnings[0].contains("easy to guess"), "{warnings:?}");
-            assert!(!warnings[0].contains(&token));
-        }
+    fn the_files_of_a_node_do_not_contain_the_admin_token() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let plan = Plan::sample(&["127.0.0.1"], 1);
+        let (cluster, _) = plan.bootstrap(&dir.path().join("zoo")).expect("made");
+        let config = std::fs::read_to_string(cluster.join("node-1/config.toml")).expect("written");
+        assert!(config.contains("admin_token = \"sha256:") && !config.contains(&plan.admin_token), "{config}");
     }
 
     #[test]

@@ -19,6 +19,7 @@ use futures::future::try_join_all;
 use nethical_audit::keys::Keyring;
 use nethical_cli::backup::second;
 use nethical_cli::connect::certificates::load_certificates;
+use nethical_cli::connect::local::token_in;
 use nethical_cli::output::{self, Exit, stop};
 use nethical_cli::when::TimeArg;
 use nethical_cluster::backup::offline::Offline;
@@ -386,6 +387,8 @@ fn write_directories(
     replace(&dir.join("ca").join(keys::ALIASES), authority.aliases.join("\n").as_bytes())?;
     let topology = &restored.record.topology;
     let mut shared: Settings = plan.shared();
+    // The plan's new token is never shown, so it must not be registered.
+    shared.remove("listener.admin_token");
     shared.extend(former.shared.clone());
     let homes: Vec<String> = location.home_urls.iter().map(|(home, url)| format!("{home}={url}")).collect();
     shared.extend(settings::settings([
@@ -408,7 +411,10 @@ fn write_directories(
         own.extend(settings::of_home(&home.map_or_else(|| topology.default_home_spec(), |home| home.spec.clone())));
         settings::write(&dir.join(format!("node-{}", member.id)), HEAD, member, &own, &members)?;
     }
-    replace(&dir.join(TOKEN), shared["listener.admin_token"].as_bytes())?;
+    // The nodes have only the token's digest, so the token itself may be stored elsewhere.
+    if let Some(token) = token_in(&former.dir) {
+        replace(&dir.join(TOKEN), token.as_bytes())?;
+    }
     replace(&dir.join(REPORT), &serde_json::to_vec_pretty(&restored.report)?)
 }
 

@@ -20,7 +20,6 @@ use nethical_protocol::topology::Topology;
 use crate::bootstrap::plan::{Plan, TOKEN};
 use crate::bootstrap::restore::{self, RestoreArgs, RestoredCluster};
 use crate::config::PeerConfig;
-use crate::config::check::token_weakness;
 
 /// Maximum number of removed items that are printed. The report file lists all of them.
 const REMOVED_PRINTED_MAX: usize = 20;
@@ -94,7 +93,7 @@ pub fn run(InitArgs { dir, plan, restore }: InitArgs, format: Format) -> anyhow:
     let topology = plan.topology()?;
     let (dir, members) = plan.bootstrap(&dir)?;
     let misspelt = plan.residency.warning(|region| members.iter().any(|member| member.region == region));
-    for warning in misspelt.into_iter().chain(token_weakness(&plan.admin_token)) {
+    if let Some(warning) = misspelt {
         output::remark(&format!("warning: {warning}"));
     }
     let report = report_of(dir, &plan, members, &topology);

@@ -13,12 +13,6 @@ use super::file::{PEER_FIELDS, RawPeer, Setting};
 use super::keys::{self, KEYS, Kind};
 use super::{ConfigProblem, NodeConfig, Origin, PeerConfig, Severity};
 
-/// An admin token with fewer characters than this is considered weak. This many random hex digits
-/// have 96 bits of entropy.
-const TOKEN_CHARS_MIN: usize = 24;
-/// An admin token with fewer distinct characters than this is considered weak.
-const TOKEN_DISTINCT_MIN: usize = 6;
-
 /// Builds the configuration and appends any problems to `problems`. Missing and invalid values are
 /// replaced with placeholders, so the result must not be used if an error was reported.
 pub fn build(effective: &[Setting], raw: &[RawPeer], problems: &mut Vec<ConfigProblem>) -> Option<NodeConfig> {
@@ -203,26 +197,12 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
     }
 }
 
-/// Finds settings that allow credentials to be intercepted or guessed. Returns the path of each
-/// such setting with a warning.
-fn exposed_credentials(config: &NodeConfig) -> impl Iterator<Item = (&'static str, String)> {
+/// Checks whether credentials can be intercepted. Returns the path of the setting and a warning.
+fn exposed_credentials(config: &NodeConfig) -> Option<(&'static str, String)> {
     let address = config.http_listen;
-    let clear_text = (!config.has_http_tls && !address.ip().is_loopback()).then(|| {
+    (!config.has_http_tls && !address.ip().is_loopback()).then(|| {
         let advice = "set tls.http = true, unless a proxy or service mesh encrypts this traffic";
         ("listen.http", format!("listen.http is {address}, so credentials cross the network in plaintext: {advice}"))
-    });
-    let weak = config.admin_token.as_deref().and_then(token_weakness).map(|message| ("listener.admin_token", message));
-    clear_text.into_iter().chain(weak)
-}
-
-/// Returns a warning if an admin token is too short or too repetitive to be random.
-pub fn token_weakness(token: &str) -> Option<String> {
-    let distinct: BTreeSet<char> = token.chars().collect();
-    (token.chars().count() < TOKEN_CHARS_MIN || distinct.len() < TOKEN_DISTINCT_MIN).then(|| {
-        format!(
-            "the admin token is easy to guess: use at least {TOKEN_CHARS_MIN} random characters, for example from \
-            `openssl rand -hex 32`"
-        )
     })
 }
 

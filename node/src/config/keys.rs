@@ -23,7 +23,7 @@ use nethical_protocol::settings::tiers::{TIER_AGE_S_MAX, TierSchedule};
 use nethical_protocol::topology::home::{HomeSpec, SurvivalGoal, check_place_name};
 use nethical_protocol::topology::presets::Residency;
 
-use super::{LogFormat, PeerConfig};
+use super::{LogFormat, PeerConfig, admin_token};
 use Kind::{
     ActionKinds, Flag, Id, Integer, Listen, Networks, Objects, ObjectsByHome, Path, Region, Regions, Text, Url,
     Witnesses, Word, Zone,
@@ -34,6 +34,10 @@ use Kind::{
 pub enum Kind {
     /// A non-empty string of at most 256 bytes.
     Text,
+    /// A secret that is too long to guess.
+    Token,
+    /// A [`Kind::Token`] or its digest.
+    AdminToken,
     /// A file system path. In a configuration file, a relative path is resolved against that file's
     /// directory.
     Path,
@@ -206,9 +210,9 @@ declare_settings! {
     overload_throttle_percent: u64 = "listener.overload_throttle_percent", Integer(1, 100), default("5"),
         "Percentage of its request rate that a throttled tenant keeps. A tenant is throttled if it overloads the node \
         while other tenants are active.";
-    admin_token: Option<String> = "listener.admin_token", Text, SECRET,
-        "Bearer token for administrators. If unset, local callers can request decisions without a credential.";
-    developer_token: Option<String> = "listener.developer_token", Text, SECRET,
+    admin_token: Option<String> = "listener.admin_token", Kind::AdminToken, SECRET,
+        "The initial admin token, or `sha256:` and its digest. If unset, local callers can request decisions without a credential.";
+    developer_token: Option<String> = "listener.developer_token", Kind::Token, SECRET,
         "Bearer token for a developer who runs a cluster on their own machine. Set by `nethical dev`.";
     proxies: Vec<Network> = "listener.proxies", Networks, default(""),
         "Comma-separated addresses or CIDR ranges of the proxies that forward client requests to this node, such as \
@@ -427,6 +431,8 @@ pub fn fault(kind: Kind, value: &str) -> Option<String> {
         Text | Path if value.trim().is_empty() => Some("must not be empty".to_owned()),
         Text if value.len() > 256 => Some("must be at most 256 bytes long".to_owned()),
         Text | Path => None,
+        Kind::Token => admin_token::check_token(value).err(),
+        Kind::AdminToken => admin_token::check(value).err(),
         Listen => value
             .parse::<SocketAddr>()
             .err()

@@ -60,7 +60,7 @@ fn admission(config: &NodeConfig, scope: &Scope, handles: &NodeHandles, bans: Ar
         workers.sum::<Duration>() / runtime.num_workers() as u32
     };
     let settings = Settings {
-        admin_token: config.admin_token.clone(),
+        requires_credentials: config.admin_token.is_some(),
         developer_token: config.developer_token.clone(),
         actions_per_second: config.actions_per_second,
         requests_per_second: config.requests_per_second,

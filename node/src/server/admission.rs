@@ -46,16 +46,13 @@ use rates::Rates;
 const READS_MAX: usize = 64;
 /// Maximum time that a bulk read waits for a permit.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// An admin token of at least this length is considered too long to guess. The length corresponds
-/// to 128 bits written as hex digits.
-const STRONG_TOKEN_BYTES: usize = 32;
 
 /// The operator's settings for admission control.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
-    /// The admin token, which grants every permission. It is `None` in a development cluster, where
-    /// callers on the same host can request decisions without a credential.
-    pub admin_token: Option<String>,
+    /// Whether every caller needs a credential. This is `false` in a development cluster, where callers
+    /// on the same host can request decisions without one.
+    pub requires_credentials: bool,
     /// The token issued to the person who started a development cluster. It grants every
     /// permission.
     pub developer_token: Option<String>,
@@ -130,23 +127,17 @@ impl Admission {
     /// Returns `true` if `caller` is served even when its address is banned.
     ///
     /// Authenticated callers are exempt, because otherwise one misbehaving agent could lock out
-    /// every client at its address, including the agent's operator. The admin token is not exempt
-    /// if it is short enough to guess, because the ban is what stops a brute-force attack on it.
+    /// every client at its address, including the agent's operator.
     pub fn is_exempt_from_bans(&self, caller: &Caller) -> bool {
-        match caller.role {
-            Role::Public => false,
-            Role::Root => self.settings.admin_token.as_ref().is_some_and(|token| token.len() >= STRONG_TOKEN_BYTES),
-            _ => true,
-        }
+        caller.role != Role::Public
     }
 
     /// Returns `true` if `caller` is served even when its address is on the block list.
     ///
     /// Callers with the root role are exempt, so that blocking an address cannot lock out every
-    /// administrator. No other caller is exempt. If the admin token is missing or short enough to
-    /// guess, the exemption applies only to loopback addresses.
-    pub fn is_exempt_from_blocks(&self, caller: &Caller, address: IpAddr) -> bool {
-        caller.role == Role::Root && (self.is_exempt_from_bans(caller) || address.to_canonical().is_loopback())
+    /// administrator. No other caller is exempt.
+    pub fn is_exempt_from_blocks(&self, caller: &Caller) -> bool {
+        caller.role == Role::Root
     }
 
     /// Acquires a permit for the items of a batch. Each item uses a few kilobytes of memory while
@@ -189,19 +180,6 @@ impl Admission {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_a_strong_admin_token_bypasses_a_block_from_a_remote_host() {
-        let near = IpAddr::from([127, 0, 0, 1]);
-        let far = IpAddr::from([10, 0, 0, 7]);
-        let root = Caller::root("admin-token");
-        let key = Caller { role: Role::ClusterAdmin, ..Caller::root("a1") };
-        for (token, is_strong) in [("sesame".to_owned(), false), ("x".repeat(STRONG_TOKEN_BYTES), true)] {
-            let admission = Admission::standalone(Settings { admin_token: Some(token), ..Settings::default() });
-            assert_eq!(admission.is_exempt_from_blocks(&root, far), is_strong);
-            assert!(admission.is_exempt_from_blocks(&root, near) && !admission.is_exempt_from_blocks(&key, near));
-        }
-    }
 
     #[test]
     fn the_batches_of_one_tenant_take_at_most_half_of_the_pool() {

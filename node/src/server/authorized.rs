@@ -108,11 +108,7 @@ impl Authorized {
     /// # Errors
     /// Returns `forbidden` if the address is blocked.
     pub fn check_address(&self, address: IpAddr) -> Result<(), Problem> {
-        if self.admission.is_exempt_from_blocks(&self.caller, address) {
-            Ok(())
-        } else {
-            self.service.check_address(address)
-        }
+        if self.admission.is_exempt_from_blocks(&self.caller) { Ok(()) } else { self.service.check_address(address) }
     }
 
     /// Runs a request and charges its CPU time to the caller. If the request is refused, the

@@ -72,7 +72,7 @@ impl Scripted {
     /// `developer` selects the holder of the developer token, and an empty string selects an
     /// unauthenticated caller.
     pub(crate) fn as_caller(self: &Arc<Self>, key: &str) -> Authorized {
-        self.as_caller_under(&admission(None), key)
+        self.as_caller_under(&admission(), key)
     }
 
     /// Like [`Scripted::as_caller`], but uses the given admission control state, so that several
@@ -99,7 +99,7 @@ impl Scripted {
         *self.pending.lock() = true;
     }
 
-    /// Revokes all credentials except the developer token and the admin token.
+    /// Revokes all credentials except the developer token.
     pub(crate) fn revoke(&self) {
         *self.revoked.lock() = Some(Problem::new(Code::Unauthenticated, "the credential is unknown or revoked"));
     }
@@ -151,9 +151,14 @@ impl Scripted {
     }
 }
 
-/// Returns admission control state that has no rate limits.
-pub(crate) fn admission(admin_token: Option<&str>) -> Arc<Admission> {
-    Admission::standalone(Settings { admin_token: admin_token.map(str::to_owned), ..Settings::default() })
+/// Returns the admission control state of a development cluster, which has no rate limits.
+pub(crate) fn admission() -> Arc<Admission> {
+    Admission::standalone(Settings::default())
+}
+
+/// Like [`admission`], but every caller needs a credential. The admin token is `sesame`.
+pub(crate) fn secured() -> Arc<Admission> {
+    Admission::standalone(Settings { requires_credentials: true, ..Settings::default() })
 }
 
 /// Returns a small action by the agent `agent-1`.

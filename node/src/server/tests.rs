@@ -42,7 +42,7 @@ fn full() -> Action {
 async fn http_server(script: Arc<Scripted>, scope: &Scope, stop: super::Stop) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound");
-    let server = http::HttpServer::new(script, admission(None), Default::default(), http::Options::default());
+    let server = http::HttpServer::new(script, admission(), Default::default(), http::Options::default());
     scope.spawn(listen::serve(
         listener,
         http::routes::router(&server, |_| true),
@@ -61,7 +61,7 @@ fn quic_server(script: Arc<Scripted>, scope: &Scope, stop: super::Stop) -> (Stri
     let identity = Identity { chain: vec![certificate.clone()], key: key.into(), authorities: Vec::new() };
     let endpoint = quic::bind(listen, &identity).expect("bind");
     let address = endpoint.local_addr().expect("bound").to_string();
-    scope.spawn(quic::serve(endpoint, script, admission(None), scope.clone(), stop));
+    scope.spawn(quic::serve(endpoint, script, admission(), scope.clone(), stop));
     (address, certificate)
 }
 

@@ -1,5 +1,5 @@
-//! Identifies the caller of a request, for all listeners. A caller is identified by a token from
-//! the node's configuration, by an API key, or by connecting from the same host.
+//! Identifies the caller of a request, for all listeners. A caller is identified by an API key, by the
+//! developer token, or by connecting from the same host.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,14 +20,11 @@ use super::admission::Settings;
 pub fn caller_of(service: &Arc<dyn Service>, settings: &Settings, token: &str) -> Result<Caller, Problem> {
     // Compare in constant time, so that the timing does not reveal the first differing byte. The
     // token's length is not secret.
-    let is = |expected: &Option<String>| {
-        expected.as_ref().is_some_and(|expected| bool::from(token.as_bytes().ct_eq(expected.as_bytes())))
-    };
-    match () {
-        () if is(&settings.developer_token) => Ok(Caller::root(DEVELOPER)),
-        () if is(&settings.admin_token) => Ok(Caller::root("admin-token")),
-        () => service.identify(&Proof::Key(token.to_owned())),
+    let matches = |expected: &String| bool::from(token.as_bytes().ct_eq(expected.as_bytes()));
+    if settings.developer_token.as_ref().is_some_and(matches) {
+        return Ok(Caller::root(DEVELOPER));
     }
+    service.identify(&Proof::Key(token.to_owned()))
 }
 
 /// Returns the caller for a request that has no token.
@@ -36,7 +33,7 @@ pub fn caller_of(service: &Arc<dyn Service>, settings: &Settings, token: &str) -
 /// else. In all other cases, the caller is unauthenticated.
 pub fn without_token(settings: &Settings, address: Option<IpAddr>) -> Caller {
     let is_near = address.is_none_or(|address| address.to_canonical().is_loopback());
-    match settings.admin_token.is_none() && is_near {
+    match !settings.requires_credentials && is_near {
         // Only the unit tests of credentials configure tokens. All other listener unit tests run as
         // root.
         true if cfg!(test) && settings.developer_token.is_none() => Caller::root(DEVELOPER),

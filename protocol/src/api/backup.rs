@@ -21,7 +21,7 @@ operations! {
     /// backup. The comparison detects a data directory that was replaced with an older copy. With
     /// this request, you confirm that no data directory was replaced, and the comparison is
     /// skipped. The request is refused if an older copy has already been detected. A restarted
-    /// cluster accepts only the admin token until it resumes decisions.
+    /// cluster accepts only the admin token, and only for recovery, until it resumes decisions.
     ConfirmDisks: POST "/v1/cluster/confirm/disks" -> Confirmed, Operate in cluster;
 
     /// Allow partitions to resume decisions after a large forward clock jump.

@@ -31,8 +31,8 @@ word_enum! {
         TenantAdmin = "tenant_admin",
         /// An administrator who manages the cluster's tenants, policies, members and erasures.
         ClusterAdmin = "cluster_admin",
-        /// Has all permissions. This role belongs to the admin token in a node's configuration and
-        /// to the developer on a `nethical dev` cluster. Credentials cannot be created with it.
+        /// Has all permissions. This role belongs to the admin token and to the developer on a
+        /// `nethical dev` cluster. A key with this role can be rotated, but not created.
         Root = "root",
     }
 }
@@ -165,7 +165,7 @@ impl std::fmt::Debug for Token {
 }
 
 impl Caller {
-    /// Creates a caller with all permissions. `name` is either `admin-token` or `developer`.
+    /// Creates a caller with all permissions, whose name and credential id are `name`.
     pub fn root(name: &str) -> Self {
         let credential = name.to_owned();
         let name = name.to_owned();
@@ -185,6 +185,16 @@ impl Caller {
     /// Returns the attributes that determine which holds the caller may weaken or lift.
     pub fn authority(&self) -> HoldAuthority {
         HoldAuthority { is_cluster_wide: self.tenant.is_none(), minted_at: self.minted_at }
+    }
+
+    /// Creates the caller for requests that the cluster makes itself.
+    pub fn internal() -> Self {
+        Self::root("")
+    }
+
+    /// Returns `true` if the caller has presented a credential that can be revoked.
+    pub fn is_revocable(&self) -> bool {
+        self.role != Role::Public && !["", DEVELOPER, ANONYMOUS].contains(&self.credential.as_str())
     }
 
     /// Creates an unauthenticated caller, which has no permissions.

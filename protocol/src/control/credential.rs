@@ -17,7 +17,7 @@ pub enum Proof {
 /// Prefix of every API key. The full format is `nth_<id>_<64 hex digits>`. Secret scanners use the
 /// prefix to find leaked keys.
 pub const KEY_PREFIX: &str = "nth_";
-/// Prefix of every generated admin token. The full format is `ntha_<64 hex digits>`. It must not
+/// Prefix of every generated admin token and of the keys that replace it in rotations. It must not
 /// start with [`KEY_PREFIX`], because hooks and SDKs use that prefix to refuse the admin token.
 pub const ADMIN_TOKEN_PREFIX: &str = "ntha_";
 

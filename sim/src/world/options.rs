@@ -32,6 +32,7 @@ impl Fleet {
             replicas: spec.replicas,
             timing: Timing { heartbeat_ms: spec.heartbeat_ms, election_min_ms, election_max_ms },
             open_tenants: false,
+            admin_token: None,
             proxies: Vec::new(),
             public_url: String::new(),
             has_http_tls: false,

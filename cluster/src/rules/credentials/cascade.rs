@@ -30,7 +30,7 @@ pub fn issuer_prefix(name: &str) -> String {
 /// # Errors
 /// Returns `forbidden` if the caller sets `keep_children` for a subtree that contains the caller.
 /// Returns `invalid-change` if the caller revokes the predecessor of its own API key, and the
-/// cascade would include the caller's key.
+/// cascade would include the caller's key, or if the change would revoke the last admin key.
 pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result<Vec<EventV1>, Problem> {
     let (cause, keep_children) = match &entry.change {
         ControlCommandV1::RevokeCredential { id, keep_children } => (id.clone(), *keep_children),
@@ -59,8 +59,21 @@ pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result
         )));
     }
     let taken = if keep_children { roots } else { subtree };
+    // A restore repeats revocations on its own behalf, and must not be refused.
+    if !by.is_empty() {
+        check_admin_key_remains(credentials, &taken)?;
+    }
     let taken = taken.into_iter().filter(|id| *id != cause.as_str() && credentials.get(id).is_some());
     Ok(taken.map(|id| EventV1::CredentialRevoked { id: id.to_owned(), cause: Some(cause.clone()) }).collect())
+}
+
+/// Fails if revoking `taken` would leave the cluster without a permanent admin key.
+fn check_admin_key_remains(credentials: &Credentials, taken: &BTreeSet<&str>) -> Result<(), Problem> {
+    let mut permanent = credentials.admin_keys().filter(|key| key.until_ns == 0).peekable();
+    if permanent.peek().is_some() && permanent.all(|key| taken.contains(key.id.as_str())) {
+        return Err(invalid("this would revoke the last admin token; replace it with `nethical key rotate` instead"));
+    }
+    Ok(())
 }
 
 /// Returns the ids of an API key and its predecessors, which are the keys that it replaced through

@@ -366,3 +366,37 @@ fn a_tenant_chosen_name_stays_marked_as_such_after_an_operator_rotates_the_key()
     let held = state.credentials().clone();
     assert_eq!(["a2", "b2"].map(|id| held.get(id).expect("a key").lineage.minted_at.0), [0, 4]);
 }
+
+fn with_admin_token(token: &str) -> ControlState {
+    let mut state = ControlState::default();
+    assert!(is_accepted(&mut state, "", ControlCommandV1::AddAdminToken(mark_of(token))));
+    state
+}
+
+fn id_of(state: &ControlState, key: &str) -> Option<String> {
+    let found = state.credentials().proven(&Proof::Key(key.to_owned()));
+    found.filter(|held| held.is_valid(u64::MAX)).map(|held| held.id.clone())
+}
+
+#[test]
+fn a_rotated_admin_token_stays_invalid_although_it_is_still_configured() {
+    let mut state = with_admin_token("first");
+    let old = state.credentials().get(ADMIN_TOKEN_ID).expect("it is registered").clone();
+    let credential = Credential { id: "b2".into(), mark: mark_of("ntha_b2_00"), by: old.id.clone(), ..old };
+    let put = |replaces| ControlCommandV1::PutCredential { credential: credential.clone(), ttl_s: 0, replaces };
+    assert!(!is_accepted(&mut state, ADMIN_TOKEN_ID, put(None)), "the role cannot be assigned");
+    assert!(is_accepted(&mut state, ADMIN_TOKEN_ID, put(Some((ADMIN_TOKEN_ID.to_owned(), 0)))));
+
+    assert_eq!(add_admin_token(&state, &mark_of("first")), None);
+    assert_eq!([id_of(&state, "first"), id_of(&state, "ntha_b2_00")], [None, Some("b2".to_owned())]);
+}
+
+#[test]
+fn the_last_admin_token_cannot_be_revoked() {
+    let mut state = with_admin_token("first");
+    assert!(!is_accepted(&mut state, ADMIN_TOKEN_ID, revocation(ADMIN_TOKEN_ID, false)));
+
+    assert!(is_accepted(&mut state, "", ControlCommandV1::AddAdminToken(mark_of("second"))));
+    assert!(is_accepted(&mut state, "admin-token-2", revocation(ADMIN_TOKEN_ID, true)));
+    assert_eq!([id_of(&state, "first"), id_of(&state, "second")], [None, Some("admin-token-2".to_owned())]);
+}

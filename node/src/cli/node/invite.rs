@@ -109,14 +109,6 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
             Ports { http: http.unwrap_or(free.http), quic: quic.unwrap_or(free.quic), peer: peer.unwrap_or(free.peer) }
         }
     };
-    // The existing nodes may read the admin token from their environment instead of their
-    // configuration files. In that case, pass the caller's token on to the new node.
-    let developer_token = home.shared.get("listener.developer_token").cloned();
-    if let Some(token) =
-        args.endpoint.token.filter(|token| !token.is_empty() && developer_token.as_ref() != Some(token))
-    {
-        home.shared.entry("listener.admin_token".to_owned()).or_insert(token);
-    }
     let path = args.out.unwrap_or_else(|| format!("node-{}.join", invited.node).into());
     refuse_existing(Some(&path))?;
     let file = JoinFile::new(&home, invited.clone(), host, ports)?;

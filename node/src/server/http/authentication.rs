@@ -39,12 +39,14 @@ const NOT_FOR_SESSIONS: [&str; 1] = ["TailEntries"];
 /// request.
 pub async fn identify(server: &HttpServer, route: &Route, request: &Parts) -> Result<Arc<Caller>, Problem> {
     check_origin(server, request)?;
-    let may_be_stale = is_served_in_outage(route) || route.name == "CreateSession";
+    let may_be_stale = |role| is_served_in_outage(route, role) || route.name == "CreateSession";
     if let Some(credential) = session(server, route, request) {
         match by_credential(server, &credential, may_be_stale).await {
             // Treat an expired login session like a missing one, so that it does not count toward a
             // ban or prevent access to public pages.
-            Err(problem) if problem.code == Code::Unauthenticated || route.permission.is_none() && !may_be_stale => {}
+            Err(problem)
+                if problem.code == Code::Unauthenticated
+                    || route.permission.is_none() && !may_be_stale(Role::Public) => {}
             found => return found.map(Arc::new),
         }
     }
@@ -59,7 +61,7 @@ pub async fn identify(server: &HttpServer, route: &Route, request: &Parts) -> Re
         Some(given) => match by_credential(server, given, may_be_stale).await {
             // Some clients always send a bearer token, even if it is only a placeholder. A
             // development cluster ignores a token that does not look like a credential.
-            Err(_) if settings.admin_token.is_none() && !given.is_empty() && !looks_like_credential(server, given) => {
+            Err(_) if !settings.requires_credentials && !given.is_empty() && !looks_like_credential(server, given) => {
                 Ok(by_address(settings, request))
             }
             found => found,
@@ -74,13 +76,17 @@ pub async fn identify(server: &HttpServer, route: &Route, request: &Parts) -> Re
 /// last known credentials. That is safe, because every request in the login session is
 /// authenticated again.
 pub async fn at_login(server: &HttpServer, credential: &str) -> Result<Caller, Problem> {
-    by_credential(server, credential, true).await
+    by_credential(server, credential, |_| true).await
 }
 
 /// Returns the caller that an API key or token identifies. For an OIDC token, this function may
 /// wait briefly for the identity provider's signing keys. The node may not have them yet if the
 /// provider was added recently or has just rotated its keys.
-async fn by_credential(server: &HttpServer, given: &str, may_be_stale: bool) -> Result<Caller, Problem> {
+async fn by_credential(
+    server: &HttpServer,
+    given: &str,
+    may_be_stale: impl Fn(Role) -> bool,
+) -> Result<Caller, Problem> {
     let problem = match token::caller_of(&server.service, &server.admission.settings, given) {
         Ok(caller) => return Ok(caller),
         Err(problem) => problem,
@@ -92,9 +98,18 @@ async fn by_credential(server: &HttpServer, given: &str, may_be_stale: bool) -> 
     }
 }
 
-fn as_last_known(server: &HttpServer, proof: &Proof, problem: Problem, may_be_stale: bool) -> Result<Caller, Problem> {
-    let is_outage = may_be_stale && problem.code == Code::ControlGroupUnreachable;
-    is_outage.then(|| server.service.identify_as_last_known(proof)).flatten().ok_or(problem)
+/// Falls back to the last known credentials if `problem` is an outage of the control group.
+/// `may_be_stale` tells whether that is acceptable for a caller with a given role.
+fn as_last_known(
+    server: &HttpServer,
+    proof: &Proof,
+    problem: Problem,
+    may_be_stale: impl Fn(Role) -> bool,
+) -> Result<Caller, Problem> {
+    if problem.code != Code::ControlGroupUnreachable {
+        return Err(problem);
+    }
+    server.service.identify_as_last_known(proof).filter(|caller| may_be_stale(caller.role)).ok_or(problem)
 }
 
 /// Returns the credential in the request's login session cookie, if this request may use a login
@@ -127,7 +142,7 @@ pub fn check_permission(
     permission: Option<Permission>,
 ) -> Result<(), Problem> {
     let Some(permission) = permission else { return Ok(()) };
-    if caller.role == Role::Public && server.admission.settings.admin_token.is_none() && !names_this_machine(request) {
+    if caller.role == Role::Public && !server.admission.settings.requires_credentials && !names_this_machine(request) {
         return Err(forbidden("without a credential, the `Host` header must be localhost or a loopback address"));
     }
     caller.check(permission)
@@ -244,10 +259,10 @@ mod tests {
     use crate::server::http::Options;
     use crate::server::scripted::Scripted;
 
-    fn asked(token: Option<&str>, address: &str, headers: &[(&str, &str)]) -> Result<String, Code> {
-        let admin_token = token.map(str::to_owned);
+    fn asked(requires_credentials: bool, address: &str, headers: &[(&str, &str)]) -> Result<String, Code> {
         let developer_token = Some("mine".to_owned());
-        let admission = Admission::standalone(Settings { admin_token, developer_token, ..Settings::default() });
+        let admission =
+            Admission::standalone(Settings { requires_credentials, developer_token, ..Settings::default() });
         let server = HttpServer::new(Scripted::deciding(vec![]), admission, Default::default(), Options::default());
         let request = headers.iter().fold(Request::builder(), |request, (name, value)| request.header(*name, *value));
         let (mut request, ()) = request.body(()).expect("a request").into_parts();
@@ -269,15 +284,15 @@ mod tests {
     async fn without_an_admin_token_only_loopback_requests_are_trusted() {
         let near = "127.0.0.1:9";
         for host in ["localhost:8001", "127.0.0.1:8001", "127.9.9.9", "[::1]:8001", "app.localhost", "LOCALHOST."] {
-            assert_eq!(asked(None, near, &[("host", host)]).as_deref(), Ok(ANONYMOUS), "{host}");
+            assert_eq!(asked(false, near, &[("host", host)]).as_deref(), Ok(ANONYMOUS), "{host}");
         }
         for host in ["evil.example", "localhost.evil.example", "10.0.0.7:8001", "127.0.0.1.evil.example", "?"] {
-            assert_eq!(asked(None, near, &[("host", host)]).as_deref(), Ok("public"), "{host}");
+            assert_eq!(asked(false, near, &[("host", host)]).as_deref(), Ok("public"), "{host}");
         }
-        assert_eq!(asked(None, "10.0.0.7:9", &[("host", "localhost")]).as_deref(), Ok("public"));
-        assert_eq!(asked(None, "[::ffff:127.0.0.1]:9", &[("host", "localhost")]).as_deref(), Ok(ANONYMOUS));
-        assert_eq!(asked(Some("sesame"), near, &[("host", "localhost")]).as_deref(), Ok("public"));
-        let showing = |given| asked(None, near, &[("host", "localhost"), ("authorization", given)]);
+        assert_eq!(asked(false, "10.0.0.7:9", &[("host", "localhost")]).as_deref(), Ok("public"));
+        assert_eq!(asked(false, "[::ffff:127.0.0.1]:9", &[("host", "localhost")]).as_deref(), Ok(ANONYMOUS));
+        assert_eq!(asked(true, near, &[("host", "localhost")]).as_deref(), Ok("public"));
+        let showing = |given| asked(false, near, &[("host", "localhost"), ("authorization", given)]);
         assert_eq!(showing("Bearer mine").as_deref(), Ok(DEVELOPER));
         assert_eq!(showing("Bearer x").as_deref(), Ok(ANONYMOUS), "some clients always send a token");
         assert_eq!(showing("Bearer nth_a1_00"), Err(Code::Unauthenticated), "a revoked key stays revoked");
@@ -287,13 +302,13 @@ mod tests {
     #[tokio::test]
     async fn cross_origin_requests_are_refused_unless_proxied() {
         let near = "127.0.0.1:9";
-        let of = |origin| asked(None, near, &[("host", "localhost:8001"), ("origin", origin)]);
+        let of = |origin| asked(false, near, &[("host", "localhost:8001"), ("origin", origin)]);
         assert_eq!(of("http://localhost:8001").as_deref(), Ok(ANONYMOUS));
         for origin in ["https://evil.example", "null", "http://localhost:9999", ""] {
             assert_eq!(of(origin), Err(Code::Forbidden), "{origin}");
         }
         let proxied = [("host", "localhost"), ("origin", "https://shop.example"), ("x-original-uri", "/cart")];
-        assert_eq!(asked(None, near, &proxied).as_deref(), Ok(ANONYMOUS), "a visitor of the shop behind the proxy");
+        assert_eq!(asked(false, near, &proxied).as_deref(), Ok(ANONYMOUS), "a visitor of the shop behind the proxy");
     }
 
     #[tokio::test]
@@ -301,7 +316,7 @@ mod tests {
         let is_accepted = |origin, forwarded: Option<&'static str>| {
             let mut headers = vec![("host", "localhost"), ("origin", origin)];
             headers.extend(forwarded.map(|scheme| ("x-forwarded-proto", scheme)));
-            asked(None, "127.0.0.1:9", &headers).is_ok()
+            asked(false, "127.0.0.1:9", &headers).is_ok()
         };
         assert!(!is_accepted("https://localhost", None));
         assert!(!is_accepted("ftp://localhost", None));
@@ -314,7 +329,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_token_must_match_exactly_and_use_the_bearer_scheme() {
-        let of = |given| asked(Some("sesame"), "10.0.0.7:9", &[("authorization", given)]);
+        let of = |given| asked(true, "10.0.0.7:9", &[("authorization", given)]);
         assert_eq!(of("Bearer sesame").as_deref(), Ok("admin-token"));
         assert_eq!(of("bearer  sesame ").as_deref(), Ok("admin-token"));
         for given in ["sesame", "Basic sesame", "Bearer", "Bearer ", "Bearer sesam", "Bearer sesames"] {

@@ -15,7 +15,7 @@ use nethical_protocol::error::{Code, Problem};
 use super::{HttpServer, Options, routes};
 use crate::server::admission::Admission;
 use crate::server::listen;
-use crate::server::scripted::{Scripted, admission};
+use crate::server::scripted::{Scripted, admission, secured};
 
 mod adapters;
 mod admission_control;
@@ -81,7 +81,7 @@ async fn rig_with(script: Arc<Scripted>, options: Options) -> Rig {
 }
 
 async fn rig_at(script: Arc<Scripted>, options: Options, listening: listen::Options) -> Rig {
-    rig_of(script, admission(None), options, listening).await
+    rig_of(script, admission(), options, listening).await
 }
 
 async fn rig_under(script: Arc<Scripted>, admission: Arc<Admission>) -> Rig {

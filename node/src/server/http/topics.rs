@@ -181,7 +181,7 @@ struct Topic {
 
 impl Topic {
     async fn frame(&mut self) -> Result<Utf8Bytes, Problem> {
-        let reader = Arc::new(Caller::root("live-feed"));
+        let reader = Arc::new(Caller::internal());
         let tenant = self.tenant.clone();
         let kind = Some("decision".to_owned());
         let query = EntryQuery { tenant, kind, limit: Some(DECISIONS), ..EntryQuery::default() };

@@ -23,7 +23,7 @@ use super::{bind, serve};
 use crate::certs::Identity;
 use crate::server::admission::cpu::Account;
 use crate::server::admission::{Admission, Settings};
-use crate::server::scripted::{Scripted, action, admission, decision, overloaded};
+use crate::server::scripted::{Scripted, action, admission, decision, overloaded, secured};
 
 const ID: &str = "017f22e2-79b0-7cc3-98c4-dc0c0c07398f";
 
@@ -35,7 +35,7 @@ struct Rig {
 }
 
 async fn rig(script: Arc<Scripted>) -> Rig {
-    rig_with(script, admission(None)).await
+    rig_with(script, admission()).await
 }
 
 async fn rig_with(script: Arc<Scripted>, admission: Arc<Admission>) -> Rig {
@@ -280,7 +280,7 @@ async fn shutdown_closes_connections_and_stops_the_listener() {
 
 #[tokio::test]
 async fn unauthenticated_clients_at_the_same_address_cannot_block_authentication() {
-    let rig = rig_with(Scripted::deciding(vec![]), admission(Some("sesame"))).await;
+    let rig = rig_with(Scripted::deciding(vec![]), secured()).await;
     let show = |key: &str| frame::encode(KIND_IDENTIFY, 1, &IdentifyV1 { key: key.into() }.to_bytes());
     let mut announced = request_frame(1, vec![])[..HEADER_BYTES].to_vec();
     announced[8..12].copy_from_slice(&(FRAME_BYTES_MAX as u32).to_le_bytes());
@@ -292,14 +292,14 @@ async fn unauthenticated_clients_at_the_same_address_cannot_block_authentication
         let answer = tokio::time::timeout(Duration::from_secs(5), next(&mut receive)).await;
         admitted += u32::from(answer.expect("no wait for capacity").0 == KIND_IDENTIFIED);
     }
-    assert_eq!(admitted, 1, "the key, and not the guessed admin token");
+    assert_eq!(admitted, 2, "the admin token and the key");
 }
 
 #[tokio::test]
 async fn unauthenticated_clients_that_waste_cpu_time_cannot_block_authentication() {
     let floods = Arc::<Floods>::default();
     let clock = Arc::new(RealClock::new());
-    let settings = Settings { admin_token: Some("sesame".into()), ..Settings::default() };
+    let settings = Settings { requires_credentials: true, ..Settings::default() };
     let admission = Admission::new(settings, Arc::default(), floods.clone(), clock.clone());
     admission.cpu.charge(&Account::of(&Caller::public(), [10, 0, 0, 1].into()), Duration::from_secs(60), 0, true);
     let rig = rig_with(Scripted::deciding(vec![]), admission).await;
@@ -326,7 +326,7 @@ async fn unauthenticated_clients_that_waste_cpu_time_cannot_block_authentication
 #[tokio::test]
 async fn a_block_refuses_the_next_frame_of_an_open_stream() {
     let script = Scripted::deciding(vec![Ok(decision("")); 2]);
-    let rig = rig_with(script.clone(), admission(Some("sesame"))).await;
+    let rig = rig_with(script.clone(), secured()).await;
     let show = |number, key: &str| frame::encode(KIND_IDENTIFY, number, &IdentifyV1 { key: key.to_owned() }.to_bytes());
     let (mut send, mut receive) = open(&rig, &show(1, "gateway.airline")).await;
     assert_eq!(next(&mut receive).await.0, KIND_IDENTIFIED);

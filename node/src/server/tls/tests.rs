@@ -17,7 +17,7 @@ use nethical_env::Scope;
 
 use super::*;
 use crate::certs::{CaFiles, issue_node, load_key, make_ca};
-use crate::server::scripted::{Scripted, action, admission, decision};
+use crate::server::scripted::{Scripted, action, decision, secured};
 use crate::server::{http, listen, quic};
 
 type Own = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
@@ -50,12 +50,8 @@ async fn server(ca: &CaFiles, scope: &Scope) -> (SocketAddr, watch::Sender<Arc<S
     let config = configured(&identity(ca), &listen::PROTOCOLS).expect("sound");
     let (tls, shown) = watch::channel(Arc::new(config));
     let (stop, stopping) = watch::channel(false);
-    let server = http::HttpServer::new(
-        Scripted::deciding(vec![]),
-        admission(Some("sesame")),
-        Default::default(),
-        http::Options::default(),
-    );
+    let server =
+        http::HttpServer::new(Scripted::deciding(vec![]), secured(), Default::default(), http::Options::default());
     let router = http::routes::router(&server, |_| true);
     let listening = listen::Options { tls: Some(shown), ..listen::Options::default() };
     scope.spawn(listen::serve(listener, router, listening, scope.clone(), stopping));
@@ -118,7 +114,7 @@ async fn the_quic_listener_accepts_the_same_certificates() {
     let endpoint = quic::bind("127.0.0.1:0".parse().expect("address"), &identity(&ca)).expect("bound");
     let address = endpoint.local_addr().expect("bound");
     let script = Scripted::deciding(vec![Ok(decision("a"))]);
-    scope.spawn(quic::serve(endpoint, script, admission(Some("sesame")), scope.clone(), stopping));
+    scope.spawn(quic::serve(endpoint, script, secured(), scope.clone(), stopping));
     for (uri, is_known) in [("spiffe://zoo/agent.airline", true), ("spiffe://zoo/nobody", false)] {
         let (certificate_chain, key) = workload(&ca, uri);
         let certificate = Some(ClientIdentity { certificate_chain, key });

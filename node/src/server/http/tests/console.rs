@@ -4,7 +4,7 @@ use super::*;
 
 #[tokio::test]
 async fn the_console_is_served_only_on_its_paths_and_never_to_proxy_auth_requests() {
-    let rig = rig_under(Scripted::deciding(vec![]), admission(Some("sesame"))).await;
+    let rig = rig_under(Scripted::deciding(vec![]), secured()).await;
     for path in ["/", "/approvals/2.1.7?tenant=bank", "/login/callback?code=c&iss=i"] {
         assert_eq!(rig.get(path).await.status, 200, "{path}");
         assert_eq!(rig.send("GET", path, &[("x-original-uri", "/cart")], b"").await.status, 404, "{path}");
@@ -26,7 +26,7 @@ async fn the_public_url_determines_the_scheme_of_its_origin() {
 
 #[tokio::test]
 async fn a_login_session_can_read_but_cannot_decide_extend_itself_or_bypass_masking() {
-    let rig = rig_under(Scripted::deciding(vec![]), admission(Some("sesame"))).await;
+    let rig = rig_under(Scripted::deciding(vec![]), secured()).await;
     let log_in = async |key: &str| rig.send("POST", "/v1/session", &[("authorization", key)], b"").await;
     assert_eq!([log_in("Bearer agent.bank").await.status, log_in("Bearer wrong").await.status], [403, 401]);
     let session = log_in("Bearer sesame").await;

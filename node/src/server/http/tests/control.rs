@@ -340,14 +340,14 @@ async fn service_errors_are_returned_to_the_client() {
 
 #[tokio::test]
 async fn administration_requires_the_admin_token_if_one_is_set() {
-    let rig = rig_under(Scripted::deciding(vec![]), admission(Some("s3cret"))).await;
-    for invalid in [None, Some("Bearer wrong"), Some("Bearer s3cre"), Some("Basic s3cret"), Some("s3cret")] {
+    let rig = rig_under(Scripted::deciding(vec![]), secured()).await;
+    for invalid in [None, Some("Bearer wrong"), Some("Bearer s3cre"), Some("Basic sesame"), Some("sesame")] {
         let headers: Vec<(&str, &str)> = invalid.map(|value| ("authorization", value)).into_iter().collect();
         let response = rig.send("GET", "/v1/audit/entries", &headers, b"").await;
         assert_eq!((response.status, response.header("www-authenticate")), (401, Some("Bearer")), "{invalid:?}");
     }
     assert!(rig.script.calls().is_empty());
-    let response = rig.send("GET", "/v1/audit/entries", &[("authorization", "bearer s3cret")], b"").await;
+    let response = rig.send("GET", "/v1/audit/entries", &[("authorization", "bearer sesame")], b"").await;
     assert_eq!(response.status, 200);
     for open in ["/livez", "/readyz", "/health", "/metrics", "/openapi.json", "/log/2/checkpoint"] {
         assert_eq!(rig.get(open).await.status, 200, "{open}");

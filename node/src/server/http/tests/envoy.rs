@@ -214,7 +214,7 @@ async fn a_proxied_body_that_looks_like_many_fields_is_decided() {
 
 #[tokio::test]
 async fn a_compressed_message_is_charged_at_its_decompressed_size() {
-    let admission = admission(None);
+    let admission = admission();
     let holder = holder_of(&Caller::root(DEVELOPER), None);
     let _others = admission.request_bytes.take(&holder, BODIES_BYTES_MAX / 2 - 1).expect("nearly its whole share");
     let rig = rig_under(Scripted::deciding(vec![]), admission).await;

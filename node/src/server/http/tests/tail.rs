@@ -215,11 +215,11 @@ async fn shutdown_ends_open_tails_without_waiting_for_clients() {
 
 #[tokio::test]
 async fn the_admin_token_is_required_for_server_sent_events_and_websockets() {
-    let rig = rig_under(Scripted::deciding(vec![]), admission(Some("secret"))).await;
+    let rig = rig_under(Scripted::deciding(vec![]), secured()).await;
     for headers in ["", UPGRADE] {
         let mut open = Open::get(&rig, "/v1/audit/tail", headers).await;
         assert!(open.head().await.starts_with("http/1.1 401"));
-        let mut open = Open::get(&rig, "/v1/audit/tail", &format!("{headers}authorization: Bearer secret\r\n")).await;
+        let mut open = Open::get(&rig, "/v1/audit/tail", &format!("{headers}authorization: Bearer sesame\r\n")).await;
         assert!(!open.head().await.starts_with("http/1.1 401"));
     }
 }

@@ -1,0 +1,158 @@
+//! Registers the admin token, and keeps the admin keys usable while the control group is down.
+//!
+//! An *admin key* is an API key with the role `root`. It is either an admin token from a node's
+//! configuration or the result of rotating one. The cluster registers each configured token only
+//! once, so a token that was revoked or rotated stays invalid although it is still configured.
+//!
+//! A node that restarts during an outage has no control state, but an operator must still be able to
+//! inspect and resume the cluster. Each node therefore stores the digests of the admin keys on its
+//! disk. They give access only to the routes in [`crate::api::is_served_in_outage`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nethical_env::timeout;
+use nethical_protocol::control::caller::Caller;
+use nethical_protocol::control::{Credential, CredentialMatch};
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::ControlRevision;
+
+use crate::auth::Auth;
+use crate::control::change::change;
+use crate::rules::ControlCommandV1;
+use crate::rules::config::Config;
+use crate::rules::credentials::{ADMIN_TOKEN_ID, caller_of, mark_of};
+use crate::runtime::message::encoded;
+use crate::runtime::state_file::StateFile;
+
+const FILE: StateFile = StateFile { name: "admin-keys", kind: 112 };
+/// Interval between attempts to register the admin token or to write the file.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The admin keys at one revision of the control state.
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct AdminKeys {
+    /// The revision at which this node saw the keys change.
+    revision: ControlRevision,
+    keys: Vec<Credential>,
+    /// The digests of all admin tokens that have ever been registered.
+    registered: Vec<CredentialMatch>,
+}
+
+encoded!(AdminKeys);
+
+impl AdminKeys {
+    /// Adopts the admin keys of `config`, unless it is older. Returns `true` if they have changed.
+    fn update(&mut self, config: &Config) -> bool {
+        let keys: Vec<Credential> = config.credentials().admin_keys().cloned().collect();
+        let registered: Vec<CredentialMatch> = config.credentials().admin_tokens().cloned().collect();
+        let has_changed = config.revision() > self.revision && (keys != self.keys || registered != self.registered);
+        if has_changed {
+            *self = Self { revision: config.revision(), keys, registered };
+        }
+        has_changed
+    }
+
+    /// Returns the caller if `key` is a valid admin key, or if it is the `configured` admin token and
+    /// that token is not registered yet.
+    pub(super) fn identify(&self, key: &str, configured: Option<&CredentialMatch>, now_ns: u64) -> Option<Caller> {
+        let mark = mark_of(key);
+        if configured == Some(&mark) && !self.registered.contains(&mark) {
+            return Some(Caller::root(ADMIN_TOKEN_ID));
+        }
+        self.keys.iter().find(|held| held.mark == mark && held.is_valid(now_ns)).map(caller_of)
+    }
+}
+
+/// Fails with `not-ready` if `config` does not contain the `configured` admin token yet.
+pub fn check_registered(config: &Config, configured: Option<&CredentialMatch>) -> Result<(), Problem> {
+    if configured.is_none_or(|mark| config.credentials().admin_tokens().any(|known| known == mark)) {
+        return Ok(());
+    }
+    Err(Problem::new(Code::NotReady, "the cluster has not registered the admin token yet").retry_after_ms(250))
+}
+
+/// Registers this node's admin token, unless the cluster already has a record of it.
+pub async fn register_token(auth: Arc<Auth>) {
+    let Some(mark) = &auth.rules.options.admin_token else { return };
+    let mut is_reported = false;
+    loop {
+        if auth.rules.check_caught_up().is_ok() {
+            let view = auth.rules.view();
+            if check_registered(&view, Some(mark)).is_ok() {
+                return;
+            }
+            if !is_reported && view.credentials().admin_tokens().any(|known| known != mark) {
+                is_reported = true;
+                tracing::warn!(
+                    "adding a new admin token from listener.admin_token; earlier admin tokens stay valid until you \
+                     revoke them with `nethical key revoke`"
+                );
+            }
+            if let Err(problem) = change(&auth.control, ControlCommandV1::AddAdminToken(mark.clone())).await {
+                tracing::debug!(%problem, "failed to register the admin token; retrying");
+            }
+        }
+        auth.env.clock.sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Loads the admin keys from disk, and then stores them whenever they change. Runs until the node
+/// stops.
+pub async fn persist(auth: Arc<Auth>) {
+    let mut keys = match FILE.read::<AdminKeys>(&*auth.env.disk).await {
+        Ok(None) => AdminKeys::default(),
+        Ok(Some(Ok(stored))) => stored,
+        Ok(Some(Err(_))) | Err(_) => {
+            tracing::warn!("ignoring the unreadable file state/{}", FILE.name);
+            AdminKeys::default()
+        }
+    };
+
+    let mut revisions = auth.rules.revision();
+    let mut is_stored = true;
+    loop {
+        let revision = *revisions.borrow_and_update();
+        is_stored &= !keys.update(&auth.rules.view());
+        *auth.admin_keys.lock() = Some(keys.clone());
+        is_stored = is_stored || FILE.write(&*auth.env.disk, &keys).await.is_ok();
+
+        let changed = async { revisions.wait_for(|latest| *latest != revision).await.is_ok() };
+        if is_stored {
+            changed.await;
+        } else {
+            timeout(&*auth.env.clock, RETRY_INTERVAL, changed).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rules::signing_keys::EventPosition;
+    use crate::rules::{ChangeV1, ControlState};
+
+    fn apply(state: &mut ControlState, change: ControlCommandV1) {
+        state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default());
+    }
+
+    #[test]
+    fn a_configured_token_works_without_the_control_group_until_it_is_revoked() {
+        let configured = mark_of("first");
+        let accepts = |keys: &AdminKeys, key| keys.identify(key, Some(&configured), 2).is_some();
+        let mut keys = AdminKeys::default();
+        assert!(accepts(&keys, "first") && !accepts(&keys, "second"));
+
+        let mut state = ControlState::default();
+        apply(&mut state, ControlCommandV1::AddAdminToken(configured.clone()));
+        apply(&mut state, ControlCommandV1::AddAdminToken(mark_of("second")));
+        let before_revocation = state.clone();
+        assert!(keys.update(&state));
+        assert!(accepts(&keys, "first") && accepts(&keys, "second"));
+
+        apply(&mut state, ControlCommandV1::RevokeCredential { id: ADMIN_TOKEN_ID.to_owned(), keep_children: false });
+        assert!(keys.update(&state));
+        assert!(!keys.update(&before_revocation), "a restarted node replays older revisions first");
+        assert!(!accepts(&keys, "first") && accepts(&keys, "second"));
+    }
+}
