@@ -137,6 +137,11 @@ pub trait Service: Send + Sync + 'static {
     /// # Errors
     /// Returns `unauthenticated` if the ticket was already used or has expired.
     fn redeem_ticket<'a>(&'a self, ticket: &'a str) -> Answer<'a, String>;
+    /// Starts a login session for `caller`, and returns the secret for [`Proof::Session`].
+    fn start_session<'a>(&'a self, caller: &'a Caller) -> Answer<'a, String>;
+    /// Ends a login session. Returns `false` if some nodes may still accept its secret, in which case
+    /// this node keeps trying in the background.
+    fn end_session<'a>(&'a self, secret: &'a str) -> BoxFuture<'a, bool>;
     /// Returns `true` if `text` is a token that claims to come from a registered issuer. The token
     /// is not verified.
     fn is_issuer_token(&self, text: &str) -> bool;

@@ -15,6 +15,7 @@ use crate::agents::Agents;
 use crate::api::Handlers;
 use crate::auth::admin_keys::AdminKeys;
 use crate::auth::credentials::issuers;
+use crate::auth::sessions::{LocalSessions, check_recent_login};
 use crate::auth::tickets::{RedeemRequestV1, RedeemResponseV1, Tickets};
 use crate::auth::tokens::Tokens;
 use crate::control::ControlClient;
@@ -28,6 +29,7 @@ use crate::runtime::rpc::rpcs;
 pub mod admin_keys;
 pub mod credentials;
 pub mod issuer_keys;
+pub mod sessions;
 pub mod tickets;
 pub mod tokens;
 
@@ -47,6 +49,8 @@ pub struct Auth {
     pub tokens: Tokens,
     /// Single-use tickets for login links.
     pub tickets: Tickets,
+    /// Logins and logouts that the control group has not committed.
+    pub sessions: LocalSessions,
     /// The last known admin keys, or `None` until they have been read from disk.
     pub admin_keys: Mutex<Option<AdminKeys>>,
 }
@@ -66,6 +70,7 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
             Ok(keys)
         })
         .on(async |auth, caller, CreateKey { body }| {
+            check_recent_login(&auth, &caller)?;
             check_role(&caller, body.role)?;
             // A tenant administrator may not register a client certificate. All tenants share the
             // same certificate authorities, so the administrator could otherwise claim the
@@ -76,6 +81,7 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
             credentials::create(auth, caller, body).await
         })
         .on(async |auth, caller, RotateKey { id, body }| {
+            check_recent_login(&auth, &caller)?;
             check_role(&caller, role_of(&auth, &caller, &id)?)?;
             credentials::rotate(auth, &caller, id, body).await
         })
@@ -104,6 +110,7 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
                 ));
             }
             let spec = IssuerSpec { name, ..body };
+            check_recent_login(&auth, &caller)?;
             issuers::check(&spec)?;
             enforce(&auth, &caller, ControlCommandV1::PutIssuer(spec)).await
         })

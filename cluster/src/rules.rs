@@ -57,6 +57,7 @@ pub mod policies;
 pub mod prices;
 pub mod quarantine;
 mod restore;
+pub mod sessions;
 pub mod signing_keys;
 pub mod table;
 pub mod tenant_policies;
@@ -239,6 +240,10 @@ pub enum ControlCommandV1 {
     /// Marks the erasure requests that were made at these revisions as complete. This command is
     /// sent once all partitions of the affected tenants have erased the data.
     CloseErasures(Vec<ControlRevision>),
+    /// Starts a login session. Its start time is set when the command is applied.
+    StartSession(sessions::SessionV1),
+    /// Ends the login session with this id.
+    EndSession(String),
 }
 
 impl ControlCommandV1 {
@@ -275,6 +280,8 @@ impl ControlCommandV1 {
             }
             Self::AddAdminToken(mark) => Ok(credentials::add_admin_token(state, mark)),
             Self::RevokeCredential { id, .. } => credentials::revoke(state, id),
+            Self::StartSession(session) => Ok(sessions::start(state, session)),
+            Self::EndSession(id) => Ok(sessions::end(state, id)),
             Self::PutIssuer(spec) => credentials::issuers::put(state, spec),
             Self::RemoveIssuer { name, .. } => credentials::issuers::remove(state, name),
             Self::EndTenant(command) => check::ending::end(state, command),
@@ -311,6 +318,8 @@ impl ControlCommandV1 {
                 | Self::Signing(SigningCommandV1::Rotate { .. } | SigningCommandV1::Cosigner { .. })
                 | Self::PutCredential { .. }
                 | Self::AddAdminToken(_)
+                | Self::StartSession(_)
+                | Self::EndSession(_)
                 | Self::RevokeCredential { .. }
                 | Self::PutIssuer(_)
                 | Self::RemoveIssuer { .. }
@@ -332,7 +341,7 @@ impl ControlCommandV1 {
             Self::Signing(_) | Self::Topology(_) | Self::CloseErasures(_) => AckScope::Nobody,
             Self::PutCredential { .. } | Self::RevokeCredential { .. } if !is_planted => AckScope::Nodes,
             Self::PutIssuer(_) | Self::RemoveIssuer { .. } | Self::Block { .. } | Self::Unblock(_) => AckScope::Nodes,
-            Self::AddAdminToken(_) => AckScope::Nodes,
+            Self::AddAdminToken(_) | Self::StartSession(_) | Self::EndSession(_) => AckScope::Nodes,
             Self::EndTenant(_) => AckScope::Everybody,
             _ => AckScope::Partitions,
         }
@@ -546,6 +555,15 @@ pub enum EventV1 {
     },
     /// The erasures that were requested at these revisions are complete.
     ErasuresClosed(Vec<ControlRevision>),
+    /// A user logged in to the web console.
+    SessionStarted(sessions::SessionV1),
+    /// A user logged out.
+    SessionEnded {
+        /// Id of the session.
+        id: String,
+        /// The tenant of the user's credential, or empty for all tenants.
+        tenant: String,
+    },
 }
 
 impl EventV1 {
@@ -615,6 +633,8 @@ impl EventV1 {
             }
             Self::CredentialExpiry { id, .. } => format!("credential {id} replaced"),
             Self::CredentialRevoked { id, .. } => format!("credential {id} revoked"),
+            Self::SessionStarted(session) => format!("login session {} started", session.id),
+            Self::SessionEnded { id, .. } => format!("login session {id} ended"),
             Self::Issuer(spec) => format!("OIDC issuer {} configured", spec.name),
             Self::IssuerRemoved { name } => format!("OIDC issuer {name} removed"),
             Self::Blocked { network, .. } => format!("network {network} blocked"),
@@ -638,10 +658,12 @@ impl EventV1 {
             | Self::HoldVoiced { tenant, .. }
             | Self::HoldLifted { tenant, .. }
             | Self::GrantRemoved { tenant, .. }
+            | Self::SessionEnded { tenant, .. }
             | Self::ChannelRemoved { tenant, .. } => tenant,
             Self::Channel(channel) => &channel.spec.tenant,
             Self::Hold { spec, .. } => spec.scope.tenant().unwrap_or_default(),
             Self::Grant(grant) => &grant.tenant,
+            Self::SessionStarted(session) => &session.tenant,
             Self::Quarantine(spec) => &spec.tenant,
             Self::SubjectErased(erasure) => &erasure.tenant,
             Self::LegalHold(hold) => &hold.tenant,

@@ -27,7 +27,7 @@ use crate::api::{Answer, Handlers, HookEvent, Service};
 use crate::approvals::{Approvals, hooks};
 use crate::audit::proofs::{Proofs, publish};
 use crate::audit::reader::{self, AuditReader};
-use crate::auth::{Auth, credentials, tickets};
+use crate::auth::{Auth, credentials, sessions, tickets};
 use crate::membership::Membership;
 use crate::quota::{self, Quota};
 use crate::route::Decider;
@@ -128,6 +128,14 @@ impl Service for ClusterService {
 
     fn redeem_ticket<'a>(&'a self, ticket: &'a str) -> Answer<'a, String> {
         tickets::redeem(&self.auth, ticket).boxed()
+    }
+
+    fn start_session<'a>(&'a self, caller: &'a Caller) -> Answer<'a, String> {
+        sessions::start(&self.auth, caller).boxed()
+    }
+
+    fn end_session<'a>(&'a self, secret: &'a str) -> BoxFuture<'a, bool> {
+        sessions::end(&self.auth, secret).boxed()
     }
 
     fn is_issuer_token(&self, text: &str) -> bool {

@@ -259,6 +259,8 @@ pub const ISSUER_GRANTS_MAX: usize = 256;
 pub const JWKS_BYTES_MAX: usize = 64 * 1024;
 /// Maximum time for which an old API key stays valid after rotation (90 days).
 pub const KEY_OVERLAP_S_MAX: u64 = 90 * 86_400;
+/// Lifetime of a login session of the web console, in seconds.
+pub const SESSION_LIFETIME_S: u64 = 12 * 3_600;
 /// Maximum encoded size of a cluster's configuration and its log of recent changes, excluding the
 /// text of the cluster's policy bundles. Every node loads both at startup. Beyond this limit,
 /// changes that add to the configuration are rejected.

@@ -15,7 +15,7 @@ use nethical_protocol::limits::GROUPS_MAX;
 
 use crate::agents::homes;
 use crate::auth::tokens::{is_token, refused};
-use crate::auth::{Auth, admin_keys};
+use crate::auth::{Auth, admin_keys, sessions};
 use crate::control::backed_up::{AwaitBackupRequestV1, backed_up};
 use crate::control::change::{await_revision, submit_change_as};
 use crate::rules::credentials::{caller_of, mark_of};
@@ -38,13 +38,17 @@ pub fn identify(auth: &Auth, proof: &Proof) -> Result<Caller, Problem> {
 
 /// Authenticates a credential with this node's last known credentials, however old they are.
 pub fn identify_as_last_known(auth: &Auth, proof: &Proof) -> Option<Caller> {
-    // The stored admin keys can be newer than the view, which is rebuilt after a restart.
-    let ordinary = identify_in(auth, &auth.rules.view(), proof).ok().filter(|caller| caller.role != Role::Root);
-    ordinary.or_else(|| {
-        let Proof::Key(key) = proof else { return None };
-        let configured = auth.rules.options.admin_token.as_ref();
-        auth.admin_keys.lock().as_ref()?.identify(key, configured, auth.env.clock.wall_ns())
-    })
+    let view = auth.rules.view();
+    let found = identify_in(auth, &view, proof).ok();
+    match proof {
+        // The stored admin keys can be newer than the view, which is rebuilt after a restart.
+        Proof::Key(key) => found.filter(|caller| caller.role != Role::Root).or_else(|| {
+            let configured = auth.rules.options.admin_token.as_ref();
+            auth.admin_keys.lock().as_ref()?.identify(key, configured, auth.env.clock.wall_ns())
+        }),
+        Proof::Session(secret) => found.or_else(|| sessions::identify_local(auth, &view, secret)),
+        Proof::Certificate(_) => found,
+    }
 }
 
 /// Authenticates a credential against the given view of the control state, even if that view is
@@ -52,13 +56,24 @@ pub fn identify_as_last_known(auth: &Auth, proof: &Proof) -> Option<Caller> {
 fn identify_in(auth: &Auth, view: &ControlView, proof: &Proof) -> Result<Caller, Problem> {
     match proof {
         Proof::Key(text) if is_token(text) => auth.tokens.caller(view, &*auth.env.clock, text),
+        Proof::Session(secret) => sessions::identify(auth, view, secret),
         _ => check(auth, view.credentials().proven(proof)).map(caller_of),
     }
 }
 
-/// Fails if the caller's credential has been revoked or has expired.
+/// Returns the caller of a stored credential. Fails if it has been revoked or has expired.
+pub(super) fn caller_with_id(auth: &Auth, view: &ControlView, id: &str) -> Result<Caller, Problem> {
+    check(auth, view.credentials().get(id)).map(caller_of)
+}
+
+/// Fails if the caller's credential or login session has been revoked or has expired.
 pub fn check_caller(auth: &Auth, caller: &Caller) -> Result<(), Problem> {
     let view = auth.rules.view_for_admission()?;
+    if let Some(id) = &caller.session {
+        sessions::check(auth, &view, id)?;
+        let owner = Caller { session: None, ..caller.clone() };
+        return if owner.is_revocable() { check_caller(auth, &owner) } else { Ok(()) };
+    }
     match &caller.token {
         Some(token) => auth.tokens.check(&view, &*auth.env.clock, caller, token),
         None => check(auth, view.credentials().get(&caller.credential)).map(drop),
@@ -206,12 +221,17 @@ async fn put(
 
 /// Generates a random credential id and an API key that contains the id.
 fn fresh(auth: &Auth, role: Role) -> (String, String) {
+    let (id, secret) = random_id_and_secret(auth);
+    let prefix = if role == Role::Root { ADMIN_TOKEN_PREFIX } else { KEY_PREFIX };
+    let key = format!("{prefix}{id}_{secret}");
+    (id, key)
+}
+
+/// Generates a 48-bit id and a 256-bit secret, both in hex.
+pub(super) fn random_id_and_secret(auth: &Auth) -> (String, String) {
     let mut id = [0; 6];
     let mut secret = [0; 32];
     auth.env.scope.fill(&mut id);
     auth.env.scope.fill(&mut secret);
-    let id = hex::encode(id);
-    let prefix = if role == Role::Root { ADMIN_TOKEN_PREFIX } else { KEY_PREFIX };
-    let key = format!("{prefix}{id}_{}", hex::encode(secret));
-    (id, key)
+    (hex::encode(id), hex::encode(secret))
 }

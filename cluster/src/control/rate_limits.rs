@@ -10,6 +10,7 @@ use nethical_env::rate_limit::RateLimiter;
 use nethical_protocol::error::{Code, Problem};
 
 use crate::control::messages::{ChangeRequestV1, ChangeRulesV1};
+use crate::rules::ControlCommandV1;
 use crate::rules::tenant_policies::BundleChangeV1;
 
 /// Number of changes that a tenant can make in a burst. After that, it can make one change per
@@ -38,6 +39,11 @@ impl Default for RateLimits {
 /// The tenant of an OIDC token is not known here, so each token holder gets a separate account.
 pub(crate) fn account_of(request: &ChangeRequestV1, tenant: Option<&str>) -> Option<String> {
     let what = match &request.change {
+        // Even a read-only credential can log in, so logins are limited for every credential.
+        ChangeRulesV1::Command(ControlCommandV1::StartSession(session)) => {
+            let owner = if session.tenant.is_empty() { &session.credential } else { &session.tenant };
+            return Some(format!("login sessions of {owner}"));
+        }
         ChangeRulesV1::Command(change) => change.rate_limit_account()?,
         ChangeRulesV1::TenantPolicy(_, BundleChangeV1::Rollback) => "rollbacks",
         ChangeRulesV1::TenantPolicy(..) => "rules",
@@ -68,7 +74,6 @@ mod tests {
     use nethical_protocol::control::{HoldScope, HoldSpec};
 
     use super::*;
-    use crate::rules::ControlCommandV1;
 
     #[test]
     fn an_account_with_too_many_changes_is_throttled_and_others_are_not() {

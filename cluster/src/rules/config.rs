@@ -26,6 +26,7 @@ use super::log::ChangeLog;
 use super::policies::Bundles;
 use super::prices::Prices;
 use super::quarantine::QuarantineRuleSets;
+use super::sessions::Sessions;
 use super::signing_keys::Signing;
 use super::table::{Table, Tombstones};
 use super::tenant_policies::TenantBundles;
@@ -72,6 +73,8 @@ pub struct Config {
     signing: Arc<Signing>,
     credentials: Credentials,
     issuers: Issuers,
+    #[serde(default)]
+    sessions: Sessions,
     pub(super) blocks: Blocks,
     prices: Arc<Prices>,
     channels: Channels,
@@ -170,7 +173,9 @@ impl Config {
                 if matches!(changed.change, Change::HandoffBegun(..)) {
                     self.last_handoff = revision;
                 }
+                self.sessions.fold(revised);
             }
+            EventV1::SessionStarted(_) | EventV1::SessionEnded { .. } => self.sessions.fold(revised),
             EventV1::Credential { .. } | EventV1::CredentialExpiry { .. } | EventV1::CredentialRevoked { .. } => {
                 self.credentials.fold(revised);
             }
@@ -395,6 +400,11 @@ impl Config {
     /// Returns the callers' credentials.
     pub fn credentials(&self) -> &Credentials {
         &self.credentials
+    }
+
+    /// Returns the login sessions of the web console.
+    pub fn sessions(&self) -> &Sessions {
+        &self.sessions
     }
 
     /// Returns the registered OIDC issuers.

@@ -185,6 +185,7 @@ impl Credentials {
                 let id = names.iter().find_map(|name| self.certificates.get(name))?;
                 self.get(id)
             }
+            Proof::Session(_) => None,
         }
     }
 
@@ -249,7 +250,17 @@ pub fn mark_of(key: &str) -> CredentialMatch {
 pub fn caller_of(credential: &Credential) -> Caller {
     let Credential { id, name, role, tenant, agents, groups, .. } = credential.clone();
     let tenant = Some(tenant).filter(|tenant| !tenant.is_empty());
-    Caller { credential: id, name, role, tenant, agents, groups, token: None, minted_at: credential.lineage.minted_at }
+    Caller {
+        credential: id,
+        name,
+        role,
+        tenant,
+        agents,
+        groups,
+        token: None,
+        session: None,
+        minted_at: credential.lineage.minted_at,
+    }
 }
 
 /// Returns the event that creates a credential, or `None` if it already exists, for example because

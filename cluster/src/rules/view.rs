@@ -498,6 +498,8 @@ impl ControlView {
             | EventV1::Credential { .. }
             | EventV1::CredentialExpiry { .. }
             | EventV1::CredentialRevoked { .. }
+            | EventV1::SessionStarted(_)
+            | EventV1::SessionEnded { .. }
             | EventV1::Issuer(_)
             | EventV1::IssuerRemoved { .. }
             | EventV1::Prices(_)

@@ -181,7 +181,7 @@ impl NodeHandles {
             erasure = Erasure { uses: env, options, topology, rpc, rules, keys, replicas, control, reader, storage,
                 agents; }
             approvals = Approvals { uses: topology, rules, replicas, control, reader; defaults: hooks; }
-            auth = Auth { uses: env, machine, rules, control, agents; defaults: tokens, tickets, admin_keys; }
+            auth = Auth { uses: env, machine, rules, control, agents; defaults: tokens, tickets, sessions, admin_keys; }
             holds = Holds { uses: env, options, topology, rules, replicas, control, reader; }
             membership = Membership { uses: env, options, topology, keyring, clock_monitor, machine, rpc, rules, keys,
                 observers, context, replicas, control, signer; owns: started, cluster_id;

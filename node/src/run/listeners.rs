@@ -108,10 +108,7 @@ pub async fn open(
         public_url: config.public_url.clone(),
         ..Default::default()
     };
-    let cookies = http::Cookies::of(&handles.keyring).context(
-        "cannot set up the web console's login cookies: the \
-        keyring has no key-encryption key",
-    )?;
+    let cookies = http::Cookies::of(&handles.keyring.id);
     let http = http::HttpServer::new(service.clone(), admission.clone(), cookies, options);
     let endpoint = quic::bind(config.quic_listen, &files.quic()?)?;
     let tls = if config.has_http_tls { Some(watch::channel(renewal::http_tls(&files)?)) } else { None };

@@ -115,6 +115,9 @@ pub struct Caller {
     /// The OIDC token that the caller presented. `None` if it used an API key or a certificate.
     #[serde(skip)]
     pub token: Option<Token>,
+    /// Id of the login session through which the caller uses its credential, if any.
+    #[serde(skip)]
+    pub session: Option<String>,
     /// See [`HoldAuthority::minted_at`].
     #[serde(skip)]
     pub minted_at: ControlRevision,
@@ -169,8 +172,8 @@ impl Caller {
     pub fn root(name: &str) -> Self {
         let credential = name.to_owned();
         let name = name.to_owned();
-        let (tenant, agents, groups, token, minted_at) = Default::default();
-        Self { credential, name, role: Role::Root, tenant, agents, groups, token, minted_at }
+        let (tenant, agents, groups, token, session, minted_at) = Default::default();
+        Self { credential, name, role: Role::Root, tenant, agents, groups, token, session, minted_at }
     }
 
     /// Returns the identity under which the caller owns its reservations. It consists of the tenant,
@@ -194,7 +197,8 @@ impl Caller {
 
     /// Returns `true` if the caller has presented a credential that can be revoked.
     pub fn is_revocable(&self) -> bool {
-        self.role != Role::Public && !["", DEVELOPER, ANONYMOUS].contains(&self.credential.as_str())
+        let is_stored = self.role != Role::Public && !["", DEVELOPER, ANONYMOUS].contains(&self.credential.as_str());
+        is_stored || self.session.is_some()
     }
 
     /// Creates an unauthenticated caller, which has no permissions.

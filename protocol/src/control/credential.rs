@@ -12,6 +12,8 @@ pub enum Proof {
     /// The URIs (as used by SPIFFE) and DNS names in a client certificate signed by the cluster's
     /// CA.
     Certificate(Vec<String>),
+    /// The secret of a login session, from a browser's cookie.
+    Session(String),
 }
 
 /// Prefix of every API key. The full format is `nth_<id>_<64 hex digits>`. Secret scanners use the

@@ -47,6 +47,7 @@ mod restart;
 mod retention;
 mod reveal;
 mod sample;
+mod secrets;
 mod sla;
 mod spend;
 mod split;

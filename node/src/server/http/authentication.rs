@@ -40,8 +40,10 @@ const NOT_FOR_SESSIONS: [&str; 1] = ["TailEntries"];
 pub async fn identify(server: &HttpServer, route: &Route, request: &Parts) -> Result<Arc<Caller>, Problem> {
     check_origin(server, request)?;
     let may_be_stale = |role| is_served_in_outage(route, role) || route.name == "CreateSession";
-    if let Some(credential) = session(server, route, request) {
-        match by_credential(server, &credential, may_be_stale).await {
+    if let Some(secret) = session(server, route, request) {
+        let proof = Proof::Session(secret);
+        let found = server.service.identify_or_wait(&proof).await;
+        match found.or_else(|problem| as_last_known(server, &proof, problem, may_be_stale)) {
             // Treat an expired login session like a missing one, so that it does not count toward a
             // ban or prevent access to public pages.
             Err(problem)
@@ -73,8 +75,7 @@ pub async fn identify(server: &HttpServer, route: &Route, request: &Parts) -> Re
 /// Authenticates the credential that a user logs in with.
 ///
 /// If the control group (the Raft group that stores credentials) is unreachable, login uses the
-/// last known credentials. That is safe, because every request in the login session is
-/// authenticated again.
+/// last known credentials. The session then gives access only to the cluster's status.
 pub async fn at_login(server: &HttpServer, credential: &str) -> Result<Caller, Problem> {
     by_credential(server, credential, |_| true).await
 }
@@ -112,7 +113,7 @@ fn as_last_known(
     server.service.identify_as_last_known(proof).filter(|caller| may_be_stale(caller.role)).ok_or(problem)
 }
 
-/// Returns the credential in the request's login session cookie, if this request may use a login
+/// Returns the secret in the request's login session cookie, if this request may use a login
 /// session.
 ///
 /// Cookies are ignored in authorization requests from a reverse proxy, because the proxy copies

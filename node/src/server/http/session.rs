@@ -6,6 +6,9 @@
 
 use std::sync::Arc;
 
+use axum::http::StatusCode;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -31,15 +34,21 @@ endpoints! {
     /// Log a browser in with an API key, a login ticket or an OIDC authorization code.
     ///
     /// Send an API key in the `Authorization` header, and a ticket or code in the body. The
-    /// response sets a cookie that is valid on every node for 12 hours, or until the credential
-    /// expires or is revoked. Requests that use the cookie cannot submit actions, and their
+    /// response sets a cookie that is valid on every node for 12 hours, or until the user logs
+    /// out or the credential expires or is revoked. Requests that use the cookie cannot submit actions, and their
     /// responses mask the personal data in actions.
     CreateSession: POST "/v1/session" OptionalJson, Open => create,
         |description| { description.body::<SessionRequest>().json::<WhoAmI>(200, "The browser is logged in."); };
 
-    /// Log a browser out. The credential that it logged in with remains valid.
+    /// Log a browser out, and invalidate all copies of its cookie.
+    ///
+    /// The credential that it logged in with remains valid.
     DeleteSession: DELETE "/v1/session" None, Open => delete,
-        |description| { description.json::<WhoAmI>(200, "The browser is logged out."); };
+        |description| {
+            description
+                .json::<WhoAmI>(200, "No node accepts the cookie.")
+                .json::<WhoAmI>(202, "Some nodes are unreachable and may still accept copies of the cookie.");
+        };
 
     /// Create a single-use ticket that logs a browser in as the caller.
     ///
@@ -99,12 +108,19 @@ async fn create(call: Call) -> Handled {
     };
     let caller = authentication::at_login(&call.server, &credential).await?;
     caller.check(Permission::Read)?;
-    let cookie = call.server.cookies.set(SESSION, &credential, &call.headers)?;
+    let secret = call.api.service.start_session(&caller).await?;
+    let cookie = call.server.cookies.set(SESSION, secret, &call.headers);
     Ok(Reply::json(&WhoAmI::from(&caller))?.header("set-cookie", &cookie))
 }
 
 async fn delete(call: Call) -> Handled {
-    Ok(Reply::json(&WhoAmI::from(&Caller::public()))?.header("set-cookie", &call.server.cookies.remove(SESSION)))
+    let has_ended = match call.server.cookies.get(SESSION, &call.headers) {
+        Some(secret) => call.api.service.end_session(&secret).await,
+        None => true,
+    };
+    let status = if has_ended { StatusCode::OK } else { StatusCode::ACCEPTED };
+    let reply = Reply::json(&WhoAmI::from(&Caller::public()))?.status(status);
+    Ok(reply.header("set-cookie", &call.server.cookies.remove(SESSION)))
 }
 
 async fn ticket(call: Call) -> Handled {
@@ -134,14 +150,16 @@ async fn begin(call: Call) -> Handled {
     let _permit = admit(&call)?;
     let (url, pending) =
         call.server.providers.begin(offer(&call, &issuer).await?, format!("{origin}{CALLBACK}")).await?;
-    let cookie = call.server.cookies.set(LOGIN, &(issuer, pending), &call.headers)?;
+    let begun = URL_SAFE_NO_PAD.encode(serde_json::json!([issuer, pending]).to_string());
+    let cookie = call.server.cookies.set(LOGIN, begun, &call.headers);
     Ok(Reply::json(&LoginPage { url })?.header("set-cookie", &cookie))
 }
 
 /// Exchanges an authorization code for an ID token, after checking that this browser started the
 /// login.
 async fn token_for(call: &Call, code: String, state: Option<String>) -> Result<String, Problem> {
-    let begun: Option<(String, PendingLogin)> = call.server.cookies.get(LOGIN, &call.headers);
+    let cookie = call.server.cookies.get(LOGIN, &call.headers).and_then(|value| URL_SAFE_NO_PAD.decode(value).ok());
+    let begun: Option<(String, PendingLogin)> = cookie.and_then(|json| serde_json::from_slice(&json).ok());
     let begun = begun.filter(|(_, pending)| Some(&pending.state) == state.as_ref());
     let (issuer, pending) = begun.ok_or_else(|| {
         refused(

@@ -127,6 +127,8 @@ impl Service for Scripted {
         let refuse = || Problem::new(Code::Unauthenticated, "the credential is unknown or revoked");
         let key = match proof {
             Proof::Key(key) => key.clone(),
+            Proof::Session(secret) if secret == "open" => "sesame".to_owned(),
+            Proof::Session(_) => return Err(refuse()),
             Proof::Certificate(names) => {
                 names.first().and_then(|name| name.rsplit('/').next()).unwrap_or("").to_owned()
             }
@@ -156,6 +158,16 @@ impl Service for Scripted {
 
     fn redeem_ticket<'a>(&'a self, ticket: &'a str) -> Answer<'a, String> {
         self.answer("redeem".to_owned(), ticket.to_owned())
+    }
+
+    /// Every session belongs to the admin token.
+    fn start_session<'a>(&'a self, _: &'a Caller) -> Answer<'a, String> {
+        self.answer("start session".to_owned(), "open".to_owned())
+    }
+
+    fn end_session<'a>(&'a self, secret: &'a str) -> BoxFuture<'a, bool> {
+        self.calls.lock().push(format!("end session {secret}"));
+        std::future::ready(true).boxed()
     }
 
     fn is_issuer_token(&self, text: &str) -> bool {

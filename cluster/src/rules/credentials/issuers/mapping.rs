@@ -44,7 +44,17 @@ pub fn caller_of(issuer: &IssuerSpec, claims: &Claims) -> Result<Caller, String>
     let name = name_of(issuer, claims)?;
     let values = |group: &String| claim_of(group).map_or_else(|| vec![group.clone()], |claim| texts_of(claims, claim));
     let groups = groups.iter().flat_map(values).collect();
-    Ok(Caller { credential, name, role, tenant, agents, groups, token: None, minted_at: ControlRevision(0) })
+    Ok(Caller {
+        credential,
+        name,
+        role,
+        tenant,
+        agents,
+        groups,
+        token: None,
+        session: None,
+        minted_at: ControlRevision(0),
+    })
 }
 
 /// Returns the credential id under which the caller's changes are recorded. Those records are

@@ -1,0 +1,157 @@
+//! Starts, authenticates and ends the web console's login sessions.
+//!
+//! Logins and logouts are changes to the control state ([`crate::rules::sessions`]), so they apply
+//! on every node and appear in the audit trail. During an outage of the control group, a user can
+//! still log in to see the cluster's status. Such a session exists only in the memory of one node,
+//! and is valid only for the routes in [`crate::api::is_served_in_outage`].
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use sha2::{Digest, Sha256};
+
+use nethical_audit::keys::{decrypt_secret, encrypt_secret};
+use nethical_protocol::control::caller::{Caller, DEVELOPER, forbidden};
+use nethical_protocol::error::Problem;
+
+use crate::auth::tokens::refused;
+use crate::auth::{Auth, credentials};
+use crate::control::change::{await_revision, submit_change_as};
+use crate::rules::ControlCommandV1;
+use crate::rules::sessions::{SessionV1, Sessions};
+use crate::rules::view::ControlView;
+use crate::runtime::rpc::REQUEST_TIMEOUT;
+
+/// Maximum age in seconds of a session that creates credentials. A stolen cookie could otherwise be
+/// exchanged for access that outlasts the session.
+const RECENT_LOGIN_S: u64 = 15 * 60;
+/// Interval between attempts to commit a logout.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The logins and logouts that only this node knows of, because the control group was unreachable.
+#[derive(Default)]
+pub struct LocalSessions {
+    started: Mutex<Sessions>,
+    ending: Mutex<BTreeSet<String>>,
+}
+
+/// Starts a session for `caller`, and returns its secret.
+pub async fn start(auth: &Auth, caller: &Caller) -> Result<String, Problem> {
+    let (id, random) = credentials::random_id_and_secret(auth);
+    let secret = format!("{id}_{random}");
+    // Each key encrypts one message, so the nonce can be constant.
+    let encrypt = |token: &str| encrypt_secret(&token_key(&secret), 0, [0; 12], &id, token.as_bytes());
+    let session = SessionV1 {
+        encrypted_token: caller.token.as_ref().map(|token| encrypt(&token.text)).unwrap_or_default(),
+        digest: Sha256::digest(&secret).into(),
+        credential: caller.credential.clone(),
+        tenant: caller.tenant.clone().unwrap_or_default(),
+        since_ns: auth.env.clock.wall_ns(),
+        id,
+    };
+
+    if auth.rules.view_for_admission().is_err() {
+        auth.sessions.started.lock().insert(&session);
+        return Ok(secret);
+    }
+    let ack = submit_change_as(&auth.control, &caller.credential, ControlCommandV1::StartSession(session)).await?;
+    await_revision(&auth.control, ack.revision).await;
+    Ok(secret)
+}
+
+/// Ends the session with this secret. Returns `true` once no node accepts the secret. Returns `false`
+/// if some nodes may still accept it, in which case this node keeps trying in the background.
+pub async fn end(auth: &Arc<Auth>, secret: &str) -> bool {
+    let local = find(auth, &auth.sessions.started.lock(), secret);
+    if let Some(session) = local {
+        auth.sessions.started.lock().remove(&session.id);
+        return true;
+    }
+
+    let is_current = auth.rules.view_for_admission().is_ok();
+    let Some(session) = find(auth, auth.rules.view().sessions(), secret) else { return is_current };
+    if !auth.sessions.ending.lock().insert(session.id.clone()) {
+        return false;
+    }
+    // The task continues if the browser disconnects.
+    let (ended, has_ended) = tokio::sync::oneshot::channel();
+    let own = auth.clone();
+    auth.env.scope.spawn(async move {
+        commit_logout(&own, &session).await;
+        own.sessions.ending.lock().remove(&session.id);
+        let _ = ended.send(());
+    });
+    let wait = if is_current { REQUEST_TIMEOUT } else { Duration::ZERO };
+    nethical_env::timeout(&*auth.env.clock, wait, has_ended).await.is_some_and(|ended| ended.is_ok())
+}
+
+async fn commit_logout(auth: &Auth, session: &SessionV1) {
+    loop {
+        let command = ControlCommandV1::EndSession(session.id.clone());
+        match submit_change_as(&auth.control, &session.credential, command).await {
+            Ok(ack) if !ack.is_pending() => return,
+            _ => auth.env.clock.sleep(RETRY_INTERVAL).await,
+        }
+    }
+}
+
+/// Returns the caller that the secret of a replicated session identifies.
+pub(super) fn identify(auth: &Auth, view: &ControlView, secret: &str) -> Result<Caller, Problem> {
+    let session = find(auth, view.sessions(), secret).filter(|session| !is_ending(auth, &session.id));
+    caller_of(auth, view, &*session.ok_or_else(ended)?, secret)
+}
+
+/// Returns the caller that the secret of a session in this node's memory identifies.
+pub(super) fn identify_local(auth: &Auth, view: &ControlView, secret: &str) -> Option<Caller> {
+    let session = find(auth, &auth.sessions.started.lock(), secret)?;
+    caller_of(auth, view, &session, secret).ok()
+}
+
+/// Returns the session with this id. Fails if it has ended or expired.
+pub(super) fn check(auth: &Auth, view: &ControlView, id: &str) -> Result<Arc<SessionV1>, Problem> {
+    let session = view.sessions().get(id, auth.env.clock.wall_ns());
+    session.filter(|_| !is_ending(auth, id)).cloned().ok_or_else(ended)
+}
+
+/// Fails if `caller` uses a session that is too old to create credentials.
+pub(super) fn check_recent_login(auth: &Auth, caller: &Caller) -> Result<(), Problem> {
+    let Some(id) = &caller.session else { return Ok(()) };
+    if check(auth, &auth.rules.view(), id)?.age_s(auth.env.clock.wall_ns()) <= RECENT_LOGIN_S {
+        return Ok(());
+    }
+    let minutes = RECENT_LOGIN_S / 60;
+    Err(forbidden(format!("granting access requires a login within the last {minutes} minutes; log out and in again")))
+}
+
+fn find(auth: &Auth, sessions: &Sessions, secret: &str) -> Option<Arc<SessionV1>> {
+    let (id, _) = secret.split_once('_')?;
+    let digest: [u8; 32] = Sha256::digest(secret).into();
+    sessions.get(id, auth.env.clock.wall_ns()).filter(|session| session.digest == digest).cloned()
+}
+
+fn caller_of(auth: &Auth, view: &ControlView, session: &SessionV1, secret: &str) -> Result<Caller, Problem> {
+    let caller = if session.credential == DEVELOPER {
+        Caller::root(DEVELOPER)
+    } else if session.encrypted_token.is_empty() {
+        credentials::caller_with_id(auth, view, &session.credential)?
+    } else {
+        let token = decrypt_secret(&token_key(secret), &session.id, &session.encrypted_token).ok_or_else(ended)?;
+        auth.tokens.caller(view, &*auth.env.clock, &String::from_utf8_lossy(&token))?
+    };
+    Ok(Caller { session: Some(session.id.clone()), ..caller })
+}
+
+fn is_ending(auth: &Auth, id: &str) -> bool {
+    auth.sessions.ending.lock().contains(id)
+}
+
+/// Derives the key that encrypts a session's OIDC token. It differs from the stored digest.
+fn token_key(secret: &str) -> [u8; 32] {
+    Sha256::new().chain_update("nethical session token\n").chain_update(secret).finalize().into()
+}
+
+fn ended() -> Problem {
+    refused("the login session has ended; log in again")
+}
