@@ -40,7 +40,7 @@ pub struct NodeStatus {
     /// nodes.
     pub presumed_dead: bool,
     /// The node's membership state. The status lists only members that have joined and have not
-    /// left, so the state is never `invited`, `lost` or `left`. It does not change when a node
+    /// left, so the state is never `joining`, `lost` or `left`. It does not change when a node
     /// fails: a node is down if it has no `pid`.
     pub state: MemberState,
     /// Address of the node's HTTP API.

@@ -53,7 +53,7 @@ word_enum! {
     /// The lifecycle state of a cluster member.
     pub enum MemberState {
         /// The node is allowed to join, but has not announced itself yet.
-        Invited = "invited",
+        Joining = "joining",
         /// The node is in normal service.
         Up = "up",
         /// The node keeps its data but leads no partitions, in preparation for a restart.
@@ -217,8 +217,8 @@ pub struct Topology {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// Allows a new node to join. The node's id must be [`Topology::next_node`].
-    Invited(Member),
-    /// Records a node's addresses. For an invited node, this completes the join.
+    Admitted(Member),
+    /// Records a node's addresses. For a joining node, this completes the join.
     Announced {
         /// The node's id.
         node: NodeId,
@@ -399,7 +399,7 @@ impl Topology {
 
     /// Returns the members that have joined the cluster and have not left it.
     pub fn active(&self) -> impl Iterator<Item = &Member> {
-        self.present().filter(|member| member.state != MemberState::Invited)
+        self.present().filter(|member| member.state != MemberState::Joining)
     }
 
     /// Returns the placement of a partition.
@@ -432,16 +432,16 @@ impl Topology {
     /// because a concurrent change was applied first.
     pub fn check(&self, change: &Change) -> Result<bool, String> {
         match change {
-            Change::Invited(member) if member.node != self.next_node() || member.state != MemberState::Invited => {
+            Change::Admitted(member) if member.node != self.next_node() || member.state != MemberState::Joining => {
                 Err(format!("the id of the next new member must be {}, not {}", self.next_node(), member.node))
             }
-            Change::Invited(Member { region, zone, .. }) => {
+            Change::Admitted(Member { region, zone, .. }) => {
                 check_place_name("region", region)?;
                 if zone.is_empty() { Ok(true) } else { check_place_name("zone", zone).map(|()| true) }
             }
             Change::Announced { node, addresses } => match self.expect_member(*node)? {
                 Member { state: MemberState::Left, .. } => Err(format!("node {node} has left the cluster")),
-                member => Ok(member.state == MemberState::Invited || member.addresses != *addresses),
+                member => Ok(member.state == MemberState::Joining || member.addresses != *addresses),
             },
             Change::Became { node, state } => self.check_state(*node, *state),
             Change::Placed { group, wanted } => self.check_placed(self.expect_placement(*group)?, wanted),
@@ -520,7 +520,7 @@ impl Topology {
     }
 
     fn check_state(&self, node: NodeId, state: MemberState) -> Result<bool, String> {
-        use MemberState::{Draining, Invited, Leaving, Left, Lost, Up};
+        use MemberState::{Draining, Joining, Leaving, Left, Lost, Up};
         let now = self.expect_member(node)?.state;
         match (now, state) {
             _ if now == state => Ok(false),
@@ -538,7 +538,7 @@ impl Topology {
             (Leaving | Lost, Left) if self.holds_data(node) => {
                 Err(format!("node {node} cannot leave the cluster yet, because it still holds data"))
             }
-            (Leaving, Lost) | (Draining | Leaving, Up) | (Invited | Leaving | Lost, Left) => Ok(true),
+            (Leaving, Lost) | (Draining | Leaving, Up) | (Joining | Leaving | Lost, Left) => Ok(true),
             _ => Err(format!("the state of node {node} is `{}`, and cannot become `{}`", now.as_str(), state.as_str())),
         }
     }
@@ -555,7 +555,7 @@ impl Topology {
     pub fn fold(&mut self, change: &Change) {
         self.epoch += 1;
         match change {
-            Change::Invited(member) => self.members.push(member.clone()),
+            Change::Admitted(member) => self.members.push(member.clone()),
             Change::Announced { node, addresses } => self.announce(*node, addresses),
             Change::Became { node, state } => {
                 self.with_member(*node, |member| member.state = *state);
@@ -620,11 +620,11 @@ impl Topology {
         }
     }
 
-    /// Records a member's addresses. If the node was invited, this completes its join and allows
+    /// Records a member's addresses. If the node was joining, this completes its join and allows
     /// all homes to add partitions.
     fn announce(&mut self, node: NodeId, addresses: &Addresses) {
         self.with_member(node, |member| member.addresses = addresses.clone());
-        if self.state(node) == Some(MemberState::Invited) {
+        if self.state(node) == Some(MemberState::Joining) {
             self.with_member(node, |member| member.state = MemberState::Up);
             self.homes.iter_mut().for_each(|home| home.grows = true);
         }

@@ -63,8 +63,8 @@ pub async fn invite(
     let InviteSpec { region, zone } = request.body;
     let topology = current(&membership).await?;
     let node = topology.next_node();
-    let invited = Member::new(&RingNode { node, region: region.clone(), zone: zone.clone() }, MemberState::Invited);
-    submit_change_as(&membership.control, &by.credential, ChangeRulesV1::Topology(Change::Invited(invited))).await?;
+    let invited = Member::new(&RingNode { node, region: region.clone(), zone: zone.clone() }, MemberState::Joining);
+    submit_change_as(&membership.control, &by.credential, ChangeRulesV1::Topology(Change::Admitted(invited))).await?;
     let members = topology.active().cloned().collect();
     let allowed = topology.homes.iter().filter(|home| home.spec.allows(&region));
     let home = homes::for_new_node(&topology, &region);
@@ -73,7 +73,7 @@ pub async fn invite(
 }
 
 fn is_invited(topology: &Topology, node: NodeId) -> bool {
-    topology.member(node).is_some_and(|member| member.state == MemberState::Invited)
+    topology.member(node).is_some_and(|member| member.state == MemberState::Joining)
 }
 
 /// Validates an operation on a member and executes it. A dry run changes nothing and returns the

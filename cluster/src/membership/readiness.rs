@@ -67,7 +67,7 @@ impl Membership {
         }
 
         match record {
-            Some(_) if matches!(state, None | Some(MemberState::Invited)) => Err("this node is joining the \
+            Some(_) if matches!(state, None | Some(MemberState::Joining)) => Err("this node is joining the \
                 cluster"
                 .to_owned()),
             Some(_) => Ok(format!("epoch {}", self.topology.now().epoch)),

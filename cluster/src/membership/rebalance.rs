@@ -44,7 +44,7 @@ impl Invitations {
     /// Updates the set of unused invitations from the topology, and returns a node whose invitation
     /// has expired.
     fn stale(&mut self, topology: &Topology, now: Duration) -> Option<NodeId> {
-        let open = topology.members.iter().filter(|member| member.state == MemberState::Invited);
+        let open = topology.members.iter().filter(|member| member.state == MemberState::Joining);
         track(&mut self.0, open.map(|member| member.node), now);
         self.0.iter().find(|(_, since)| **since + INVITED_FOR <= now).map(|(node, _)| *node)
     }
@@ -175,14 +175,14 @@ async fn report_region(membership: &Arc<Membership>) {
 }
 
 /// Announces this node's addresses to the control group if they differ from the addresses in the
-/// topology. For an invited node, the announcement completes the join.
+/// topology. For a joining node, the announcement completes the join.
 async fn report(membership: &Arc<Membership>) {
     let topology = membership.topology.now();
     let options = &membership.options;
     let Some(member) = topology.member(options.node).filter(|_| topology.epoch > 0) else { return };
     let own = options.addresses.iter().find(|(node, _)| *node == options.node);
     let Some((node, addresses)) = own.filter(|(_, addresses)| *addresses != Addresses::default()) else { return };
-    if member.state == MemberState::Left || (member.state != MemberState::Invited && member.addresses == *addresses) {
+    if member.state == MemberState::Left || (member.state != MemberState::Joining && member.addresses == *addresses) {
         return;
     }
     let announced = Change::Announced { node: *node, addresses: addresses.clone() };
@@ -248,7 +248,7 @@ mod tests {
             Topology { members: vec![member], ..Topology::default() }
         };
         let mut invitations = Invitations::default();
-        let open = with(MemberState::Invited);
+        let open = with(MemberState::Joining);
         let found = [ROUND, INVITED_FOR, ROUND + INVITED_FOR].map(|now| invitations.stale(&open, now));
         assert_eq!(found, [None, None, Some(NodeId(4))]);
         assert_eq!(invitations.stale(&with(MemberState::Up), INVITED_FOR * 2), None);

@@ -29,7 +29,7 @@ impl TopologyChangeV1 {
             false => format!("with residency {}", spec.residency.join(", ")),
         };
         match &self.change {
-            Change::Invited(member) => format!("node {} invited to region {}", member.node, member.region),
+            Change::Admitted(member) => format!("node {} admitted in region {}", member.node, member.region),
             Change::Announced { node, .. } => format!("addresses of node {node} updated"),
             Change::Became { node, state } => format!("state of node {node} set to {}", state.as_str()),
             Change::Placed { group, wanted } => format!("partition {group} assigned to nodes {}", list(wanted)),

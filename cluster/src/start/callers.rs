@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::{Addresses, Member, Topology};
 
-/// Returns the nodes that may connect to this node, with their peer endpoints. The endpoint of an
-/// invited node is empty until it announces its addresses. The nodes in `configured` are included
+/// Returns the nodes that may connect to this node, with their peer endpoints. The endpoint of a
+/// joining node is empty until it announces its addresses. The nodes in `configured` are included
 /// too, and their configured addresses take precedence.
 ///
 /// Nodes that have left the cluster may connect indefinitely, because they may be restarted at any
@@ -54,9 +54,9 @@ mod tests {
     }
 
     #[test]
-    fn an_invited_node_may_call_before_its_address_is_known() {
-        let invited = Member::new(&RingNode::in_region(NodeId(3), "eu-west-1"), MemberState::Invited);
-        assert_eq!(told(&[Change::Invited(invited)], &[])[2], (3, String::new()));
+    fn a_joining_node_may_call_before_its_address_is_known() {
+        let joining = Member::new(&RingNode::in_region(NodeId(3), "eu-west-1"), MemberState::Joining);
+        assert_eq!(told(&[Change::Admitted(joining)], &[])[2], (3, String::new()));
     }
 
     #[test]

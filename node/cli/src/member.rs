@@ -158,7 +158,7 @@ async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
 /// have left, or that were removed because their disk was destroyed.
 fn missing(found: &MemberList) -> Vec<String> {
     let takes_part =
-        |view: &&MemberView| !matches!(view.member.state, MemberState::Invited | MemberState::Lost | MemberState::Left);
+        |view: &&MemberView| !matches!(view.member.state, MemberState::Joining | MemberState::Lost | MemberState::Left);
     let missing = found.members.iter().filter(takes_part).filter(|view| !view.reachable);
     missing.map(|view| format!("node {}", view.member.node)).collect()
 }
@@ -169,7 +169,7 @@ fn print(found: &MemberList) -> anyhow::Result<()> {
         let state = member.state.shown(*reachable);
         let reachable = match (reachable, member.state) {
             (true, _) => "yes",
-            (false, MemberState::Invited | MemberState::Lost | MemberState::Left) => "-",
+            (false, MemberState::Joining | MemberState::Lost | MemberState::Left) => "-",
             (false, _) if member.presumed_dead => "PRESUMED DEAD",
             (false, _) => "NO",
         };

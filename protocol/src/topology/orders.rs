@@ -169,7 +169,7 @@ impl Topology {
             return Ok(false);
         }
         let state = self.expect_member(node)?.state;
-        if matches!(state, MemberState::Invited | MemberState::Left) {
+        if matches!(state, MemberState::Joining | MemberState::Left) {
             return Err(format!("node {node} has no replicas because its state is `{}`", state.as_str()));
         }
         if node == with {

@@ -36,7 +36,7 @@ fn make(topology: &mut Topology, change: &Change) {
 /// Adds a node at `place`, which has the form `REGION` or `REGION/ZONE`.
 fn join(topology: &mut Topology, place: &str) -> NodeId {
     let node = topology.next_node();
-    make(topology, &Change::Invited(Member::new(&node_in(node, place), MemberState::Invited)));
+    make(topology, &Change::Admitted(Member::new(&node_in(node, place), MemberState::Joining)));
     let addresses = Addresses { peer: format!("n{node}:9100"), ..Addresses::default() };
     make(topology, &Change::Announced { node, addresses });
     node

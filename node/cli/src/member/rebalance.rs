@@ -41,7 +41,7 @@ pub(crate) fn health_problem(status: &ClusterStatus) -> Option<String> {
 /// Returns the reason why replica placement is not final yet, if there is one. A move counts as
 /// finished if its only remaining step is to delete old replicas on unreachable nodes.
 fn pending_move(found: &MemberList) -> Option<String> {
-    if let Some(view) = found.members.iter().find(|view| view.member.state == MemberState::Invited) {
+    if let Some(view) = found.members.iter().find(|view| view.member.state == MemberState::Joining) {
         return Some(format!(
             "node {0} has not joined; run `nethical node leave {0}` to cancel its invitation",
             view.member.node

@@ -37,8 +37,8 @@ fn members(views: Vec<MemberView>) -> MemberList {
 
 #[test]
 fn only_active_members_are_reported_as_unreachable() {
-    use MemberState::{Draining, Invited, Left, Up};
-    let found = [(1, Up, true), (2, Up, false), (3, Draining, false), (4, Invited, false), (5, Left, false)];
+    use MemberState::{Draining, Joining, Left, Up};
+    let found = [(1, Up, true), (2, Up, false), (3, Draining, false), (4, Joining, false), (5, Left, false)];
     let found = members(found.into_iter().map(|(node, state, present)| view(node, state, present)).collect());
     assert_eq!(missing(&found), ["node 2", "node 3"]);
 }

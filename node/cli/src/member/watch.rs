@@ -99,12 +99,12 @@ fn restarted(before: &TaskList, TaskView { node, name, restarts, reason }: &Task
 }
 
 fn new_state(before: Option<MemberState>, now: MemberState) -> Option<&'static str> {
-    use MemberState::{Draining, Invited, Leaving, Left, Lost, Up};
+    use MemberState::{Draining, Joining, Leaving, Left, Lost, Up};
     match (before, now) {
         (Some(before), now) if before == now => None,
-        (None | Some(Invited), Up) => Some("has joined"),
+        (None | Some(Joining), Up) => Some("has joined"),
         (_, Up) => Some("is active again"),
-        (_, Invited) => Some("is invited"),
+        (_, Joining) => Some("is joining"),
         (_, Draining) => Some("is draining: it is handing off leadership and can be stopped soon"),
         (_, Leaving) => Some("is leaving: its replicas are moving to other nodes"),
         (_, Lost) => Some("is lost: its replicas are being rebuilt on other nodes"),
@@ -206,7 +206,7 @@ mod tests {
                 unchanged: false,
             },
             status: ClusterStatus {
-                nodes: nodes.iter().filter(|(_, state, _)| *state != MemberState::Invited).map(status).collect(),
+                nodes: nodes.iter().filter(|(_, state, _)| *state != MemberState::Joining).map(status).collect(),
                 ..ClusterStatus::default()
             },
         }
@@ -218,13 +218,13 @@ mod tests {
 
     #[test]
     fn joins_restarts_failures_and_moves_are_reported_once() {
-        use MemberState::{Draining, Invited, Up};
+        use MemberState::{Draining, Joining, Up};
         let steady = seen(&[(1, Up, Some(5)), (2, Up, Some(5))], None);
         assert!(event_lines(&steady, &steady).is_empty());
-        let invited = seen(&[(1, Up, Some(9)), (2, Draining, None), (3, Invited, None)], None);
-        let first = ["node 2 is draining: it is handing off leadership and can be stopped soon", "node 3 is invited"];
+        let joining = seen(&[(1, Up, Some(9)), (2, Draining, None), (3, Joining, None)], None);
+        let first = ["node 2 is draining: it is handing off leadership and can be stopped soon", "node 3 is joining"];
         assert_eq!(
-            event_lines(&steady, &invited),
+            event_lines(&steady, &joining),
             [&first[..], &["node 1 has restarted", "node 2 is unreachable"]].concat()
         );
         let joined = seen(&[(1, Up, Some(9)), (2, Up, Some(7)), (3, Up, Some(8))], Some(MoveStep::Copy));
@@ -234,7 +234,7 @@ mod tests {
             "node 2 is reachable again",
             "partition 5 moves from node 3 to nodes 1 4: soon",
         ];
-        assert_eq!(event_lines(&invited, &joined), then);
+        assert_eq!(event_lines(&joining, &joined), then);
         let later = seen(&[], Some(MoveStep::Vote));
         assert_eq!(moves(&joined.members.moves, &later.members.moves)[0].event, "has reached the step `vote`: soon");
         assert_eq!(moves(&later.members.moves, &[])[0].event, "is on nodes 1 4");

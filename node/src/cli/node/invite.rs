@@ -155,7 +155,7 @@ fn refuse_existing(path: Option<&PathBuf>) -> anyhow::Result<()> {
 /// because `--host` is required.
 fn only_host(found: &MemberList) -> anyhow::Result<String> {
     let there =
-        found.members.iter().filter(|view| !matches!(view.member.state, MemberState::Invited | MemberState::Left));
+        found.members.iter().filter(|view| !matches!(view.member.state, MemberState::Joining | MemberState::Left));
     let mut hosts = there.map(|view| host::split(&view.member.addresses.peer).map_or("", |(host, _)| host));
     if hosts.all(host::is_loopback) {
         return Ok("127.0.0.1".to_owned());
