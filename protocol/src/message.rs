@@ -13,6 +13,8 @@ use crate::ids::{DecisionId, GroupId};
 pub const ALPN_CLIENT: &[u8] = b"nethical/1";
 /// ALPN protocol id for connections between nodes.
 pub const ALPN_PEER: &[u8] = b"nethical-peer/1";
+/// ALPN protocol id with which a new node asks a member for admission.
+pub const ALPN_JOIN: &[u8] = b"nethical-join/1";
 
 /// HTTP header that carries [`DecidedV1::leaders`] as a comma-separated list of
 /// `partition=host:port`.

@@ -60,6 +60,7 @@ mod duplicate;
 mod framing;
 mod gates;
 mod hello;
+mod join;
 mod lane;
 mod local;
 mod members;
@@ -74,11 +75,12 @@ mod warnings;
 pub use addresses::{Resolution, Resolve};
 pub use counters::{TransportCounters, TransportCounts};
 pub use duplicate::find_duplicate;
+pub use join::{JoinError, JoinHandler, request_join};
 use local::LocalEndpoint;
 use peer::Peer;
 pub use queue::QueueBounds;
 pub use stack::NetworkStack;
-pub use tls::node_of_certificate;
+pub use tls::{key_fingerprint, node_of_certificate};
 
 /// Options of a transport.
 pub struct QuicOptions {
@@ -152,6 +154,8 @@ impl QuicPeerTransport {
             client: RwLock::new(client),
             resolve: stack.resolve,
             members: Default::default(),
+            pinned_keys: RwLock::default(),
+            join_handler: OnceLock::new(),
             counters: TransportCounters::default(),
             duplicate: watch::Sender::default(),
             foreign: watch::Sender::default(),
@@ -185,6 +189,17 @@ impl QuicPeerTransport {
         self.local.endpoint.set_server_config(Some(server));
         *self.local.client.write() = client;
         Ok(())
+    }
+
+    /// Requires the [`key_fingerprint`] of `node` to be `fingerprint` on all new connections. A
+    /// certificate from the CA is then not enough to act as that node.
+    pub fn pin_key(&self, node: NodeId, fingerprint: [u8; 32]) {
+        self.local.pinned_keys.write().insert(node, fingerprint);
+    }
+
+    /// Starts answering the requests of new nodes (see [`request_join`]). Later calls are ignored.
+    pub fn serve_joins(&self, handler: JoinHandler) {
+        self.local.join_handler.get_or_init(|| handler);
     }
 
     /// Returns the address on which this node listens.

@@ -13,9 +13,9 @@ use nethical_env::Service;
 use super::answer::Stream;
 use super::gates::Gates;
 use super::local::LocalEndpoint;
-use super::transport::{self, CLOSE_DUPLICATE, CLOSE_IDENTITY, IDLE_TIMEOUT};
+use super::transport::{self, CLOSE_DUPLICATE, CLOSE_IDENTITY, CLOSE_STREAM, IDLE_TIMEOUT};
 use super::warnings::Warnings;
-use super::{duplicate, tls};
+use super::{duplicate, join};
 use crate::socket::canonical;
 
 /// Maximum number of concurrent TLS handshakes, each of which uses about 1 ms of CPU time and 50 KB
@@ -26,6 +26,8 @@ const HANDSHAKES_MAX: usize = 64;
 const HANDSHAKES_UNPROVEN_MAX: usize = 16;
 /// Maximum number of incoming connections. Further connection attempts are refused.
 const CONNECTIONS_MAX: usize = 512;
+/// Maximum number of connections from joining nodes, which are not authenticated.
+const JOINS_MAX: usize = 8;
 
 /// Accepts and serves incoming connections from peers.
 #[derive(Clone)]
@@ -34,6 +36,7 @@ pub(super) struct PeerAcceptor {
     service: Arc<dyn Service>,
     handshakes: Arc<Semaphore>,
     connections: Arc<Semaphore>,
+    joins: Arc<Semaphore>,
     gates: Gates,
     strangers: Arc<Warnings>,
 }
@@ -45,6 +48,7 @@ impl PeerAcceptor {
             service,
             handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
             connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            joins: Arc::new(Semaphore::new(JOINS_MAX)),
             gates: Gates::default(),
             strangers: Arc::default(),
         }
@@ -86,7 +90,13 @@ impl PeerAcceptor {
             return tracing::debug!(%address, "TLS handshake with a peer failed");
         };
         drop(handshake);
-        let Some(from) = tls::node_of_connection(&connection).filter(|from| *from != self.local.node) else {
+        if join::is_join(&connection) {
+            let (Some(handler), Ok(_permit)) = (self.local.join_handler.get(), self.joins.try_acquire()) else {
+                return transport::close(&connection, CLOSE_STREAM, "the node is starting or busy with other joins");
+            };
+            return join::serve(&*self.local.clock, &connection, handler).await;
+        }
+        let Some(from) = self.local.authenticate(&connection).filter(|from| *from != self.local.node) else {
             self.local.counters.refused();
             tracing::warn!(%address, "rejecting a connection whose certificate is not issued for a cluster node");
             return transport::close(&connection, CLOSE_IDENTITY, "the certificate is not issued for a cluster node");

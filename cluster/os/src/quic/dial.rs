@@ -156,7 +156,7 @@ impl Dialer {
         let connection = connected
             .ok_or_else(|| failed("connection timed out"))?
             .map_err(|error| dial_error(&error, DialErrorKind::Failed))?;
-        match tls::node_of_connection(&connection) {
+        match self.local.authenticate(&connection) {
             Some(node) if node == self.to => Ok(connection),
             _ => {
                 transport::close(&connection, transport::CLOSE_IDENTITY, "the certificate is for a different node");

@@ -1,11 +1,11 @@
 //! The local QUIC endpoint, and the state that is shared by the transport's tasks for connecting,
 //! sending calls and receiving calls.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
-use quinn::{ClientConfig, Endpoint};
+use quinn::{ClientConfig, Connection, Endpoint};
 use tokio::sync::watch;
 
 use nethical_env::{Clock, Lane, Scope};
@@ -14,7 +14,9 @@ use nethical_protocol::ids::NodeId;
 use super::addresses::Resolve;
 use super::counters::TransportCounters;
 use super::hello::Hello;
+use super::join::JoinHandler;
 use super::members::Members;
+use super::tls;
 
 /// The local QUIC endpoint and the transport's shared state.
 pub(super) struct LocalEndpoint {
@@ -30,6 +32,10 @@ pub(super) struct LocalEndpoint {
     pub(super) resolve: Arc<Resolve>,
     /// The nodes that may call this one.
     pub(super) members: Members,
+    /// The fingerprints of the nodes' public keys, as far as they are known.
+    pub(super) pinned_keys: RwLock<BTreeMap<NodeId, [u8; 32]>>,
+    /// Answers the requests of new nodes. They are rejected until this is set.
+    pub(super) join_handler: OnceLock<JoinHandler>,
     pub(super) counters: TransportCounters,
     /// Set to a peer's error message when that peer reports another process running with this
     /// node's id.
@@ -40,6 +46,15 @@ pub(super) struct LocalEndpoint {
 }
 
 impl LocalEndpoint {
+    /// Returns the node at the other end of `connection`. Returns `None` if the certificate does not
+    /// identify a node, or does not contain the key that is pinned for that node.
+    pub(super) fn authenticate(&self, connection: &Connection) -> Option<NodeId> {
+        let certificate = tls::certificate_of(connection)?;
+        let node = tls::node_of_certificate(&certificate)?;
+        let pinned = self.pinned_keys.read().get(&node).copied();
+        (pinned.is_none() || pinned == tls::key_fingerprint(&certificate)).then_some(node)
+    }
+
     /// Returns the hello frame with which this node identifies itself on a lane.
     pub(super) fn hello(&self, lane: Lane) -> Hello {
         Hello { lane, keyring_id: self.keyring_id, cluster_id: self.cluster_id.get().copied() }

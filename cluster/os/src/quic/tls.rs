@@ -21,7 +21,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use nethical_env::Clock;
 use nethical_protocol::ids::NodeId;
-use nethical_protocol::message::ALPN_PEER;
+use nethical_protocol::message::{ALPN_JOIN, ALPN_PEER};
 
 use super::QuicError;
 
@@ -53,10 +53,16 @@ fn node_of_name(name: &str) -> Option<NodeId> {
     (name_of_node(node) == name).then_some(node)
 }
 
-/// Returns the id of the remote node on a connection that has completed its handshake.
-pub(super) fn node_of_connection(connection: &Connection) -> Option<NodeId> {
-    let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
-    node_of_certificate(chain.first()?)
+/// Returns the SHA-256 digest of a certificate's public key (SPKI fingerprint, RFC 7469 §2.4), or
+/// `None` if the certificate cannot be parsed.
+pub fn key_fingerprint(certificate: &CertificateDer<'_>) -> Option<[u8; 32]> {
+    let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
+    ring::digest::digest(&ring::digest::SHA256, parsed.public_key().raw).as_ref().try_into().ok()
+}
+
+/// Returns the certificate of the remote side of a connection that has completed its handshake.
+pub(super) fn certificate_of(connection: &Connection) -> Option<CertificateDer<'static>> {
+    connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?.into_iter().next()
 }
 
 /// Builds the server and client TLS configurations.
@@ -69,15 +75,16 @@ pub(super) fn configs(
 ) -> Result<(ServerConfig, ClientConfig), QuicError> {
     let time = Arc::new(WallTime(clock.clone()));
     let roots = Arc::new(roots(ca)?);
-    let verifier =
-        WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build().map_err(refuse)?;
+    // A joining node has no certificate. The acceptor closes all other connections without one.
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
+    let verifier = verifier.allow_unauthenticated().build().map_err(refuse)?;
     let mut server = rustls::ServerConfig::builder_with_details(provider.clone(), time.clone())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(refuse)?
         .with_client_cert_verifier(verifier)
         .with_single_cert(chain.clone(), key.clone_key())
         .map_err(refuse)?;
-    server.alpn_protocols = vec![ALPN_PEER.to_vec()];
+    server.alpn_protocols = vec![ALPN_PEER.to_vec(), ALPN_JOIN.to_vec()];
     server.send_tls13_tickets = 0;
     let mut client = rustls::ClientConfig::builder_with_details(provider, time.clone())
         .with_protocol_versions(&[&rustls::version::TLS13])

@@ -208,3 +208,41 @@ async fn a_renewed_certificate_is_used_without_a_restart() {
         while from.call(to, Lane::Decide, b"x", LONG).await.is_err() {}
     }
 }
+
+#[tokio::test]
+async fn a_certificate_from_the_ca_cannot_impersonate_a_node_whose_key_is_pinned() {
+    let authority = Authority::new();
+    let one = Node::start(&authority, 1);
+    let impostor = Node::start(&authority, 2);
+    let (genuine, _) = authority.issue("node-2.nethical");
+    one.transport.pin_key(NodeId(2), key_fingerprint(&genuine[0]).expect("a certificate"));
+    let _heard = [Echo::serve(&one), Echo::serve(&impostor)];
+    introduce(&[&one, &impostor], &[]);
+
+    assert!(why_no_answer(&one, 2).await.contains("certificate"));
+    assert!(why_no_answer(&impostor, 1).await.contains("certificate"));
+}
+
+#[tokio::test]
+async fn a_join_request_is_sent_only_to_a_node_of_the_pinned_ca() {
+    let authority = Authority::new();
+    let other = Authority::new();
+    let fingerprint = |of: &Authority| key_fingerprint(&of.certificate).expect("a certificate");
+    let start = |issuer: &Authority| {
+        let (mut chain, key) = issuer.issue("node-1.nethical");
+        chain.push(authority.certificate.clone());
+        let node = Node::bind(1, chain, key, issuer, "127.0.0.1:0".parse().expect("an address")).expect("a free port");
+        node.transport.serve_joins(Arc::new(|request| async move { request }.boxed()));
+        let heard = Echo::serve(&node);
+        (node, heard)
+    };
+    let clock = RealClock::new();
+
+    let (genuine, _heard) = start(&authority);
+    assert_eq!(request_join(&clock, genuine.address, fingerprint(&authority), b"x").await, Ok(b"x".to_vec()));
+    assert_eq!(request_join(&clock, genuine.address, fingerprint(&other), b"x").await, Err(JoinError::Foreign));
+
+    // Anyone can add the CA's certificate to a chain, because it is public.
+    let (forged, _heard) = start(&other);
+    assert!(request_join(&clock, forged.address, fingerprint(&authority), b"x").await.is_err());
+}
