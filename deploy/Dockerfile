@@ -22,5 +22,6 @@ COPY config /usr/share/nethical/config
 USER nethical
 WORKDIR /var/lib/nethical
 VOLUME /var/lib/nethical
+ENV NETHICAL_NODE_DATA_DIR=/var/lib/nethical
 ENTRYPOINT ["nethical"]
-CMD ["--help"]
+CMD ["node"]

@@ -4,7 +4,6 @@
 //! ```text
 //! DIRECTORY/cluster-<n>/         output of `nethical init`, with all node directories; n counts restores
 //! DIRECTORY/log-<k>              output of node k
-//! DIRECTORY/invitation-<port>    invitation for a joining node
 //! DIRECTORY/hosts                host names of the nodes, if the plan changes their addresses
 //! DIRECTORY/clock-<k>            clock offset of node k, if the plan skews clocks
 //! DIRECTORY/sync-delay-<k>       delay of the disk syncs of node k, if the plan delays them
@@ -471,31 +470,49 @@ impl Fleet {
         }
     }
 
-    /// Invites and starts a new node, and returns its id. The node is placed in the same zone as
+    /// Starts a new node with a join token, and returns its id. The node is placed in the same zone as
     /// node `beside`, or in the next zone in round-robin order if `beside` is `None`.
     pub async fn join(&mut self, beside: Option<u64>) -> anyhow::Result<u64> {
         let ports = self.ports.reserve_node_addresses()?;
-        let [http, quic, peer] = ports.each_ref().map(|address| address.rsplit(':').next().unwrap_or_default());
-        let file = self.directory.join(format!("invitation-{http}"));
         let location = match beside {
             Some(id) => self.member(id)?.location.clone(),
             None => self.plan.location(self.members.len()),
         };
-        let home = self.home();
         let via_node = self.other_than(None)?;
-        let place = ["--region", &location.region, "--zone", &location.zone, "--host", "127.0.0.1"];
-        let listen = ["--http-port", http, "--quic-port", quic, "--peer-port", peer];
-        let files = ["--cluster", path(&home)?, "--out", path(&file)?];
-        let invite = [&["node", "invite"], &place[..], &listen[..], &files[..]].concat();
-        let invited = self.run_command(via_node, &invite, COMMAND_WAIT).await?.into_json()?;
-        let id = invited["id"].as_u64().context("the invitation has no node id")?;
-        let dir = home.join(format!("node-{id}"));
-        let mut command = self.binary.node();
-        command.arg("join").arg(&file).arg("--data").arg(&dir);
-        let process = Some(Process::spawn_in_background(&mut command, &self.log(id))?);
-        let http = ports[0].clone();
-        let config = dir.join("config.toml");
-        self.members.insert(id, Member { http, location, config, listen: ports, process, relay: None });
+        let create = ["node", "token", "create", "--region", &location.region];
+        let token = self.run_command(via_node, &create, COMMAND_WAIT).await?.into_json()?;
+        let token = token["key"].as_str().context("the response has no join token")?;
+        let listed = self.run_command(via_node, &["node", "list"], COMMAND_WAIT).await?.value;
+        let id = listed["members"].as_array().context("the response lists no members")?.len() as u64 + 1;
+
+        let Location { region, zone } = &location;
+        let address = &self.members[&via_node].listen[2];
+        let [http, quic, peer] = ports.clone();
+        let settings = toml::toml! {
+            [node]
+            region = (region.as_str())
+            zone = (zone.as_str())
+            data_dir = "data"
+            [join]
+            address = (address.as_str())
+            token = token
+            [listen]
+            http = (http.as_str())
+            quic = quic
+            peer = peer
+        };
+        let config = self.home().join(format!("node-{id}/config.toml"));
+        std::fs::create_dir_all(self.data(id)).context("creating the directory of a new node")?;
+        std::fs::write(&config, settings.to_string()).context("writing the configuration of a new node")?;
+        self.members.insert(id, Member { http, location, config, listen: ports, process: None, relay: None });
+        self.start(id)?;
+
+        // Wait for the admission, so that the next node gets the next id.
+        let begun = Instant::now();
+        while !self.data(id).join("node.toml").exists() {
+            ensure!(begun.elapsed() < READY_WAIT, "node {id} did not join:\n{}", log_tail(&self.log(id)));
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
         Ok(id)
     }
 

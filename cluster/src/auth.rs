@@ -148,9 +148,9 @@ fn check_role(caller: &Caller, role: Role) -> Result<(), Problem> {
         Role::Root if caller.role != Role::Root => {
             Err(forbidden("only an admin token can rotate or revoke an admin token"))
         }
-        Role::ClusterAdmin if !caller.role.may(Permission::Operate) => {
-            Err(forbidden("only a cluster_admin can create, rotate or revoke a cluster_admin credential"))
-        }
+        Role::ClusterAdmin | Role::Join if !caller.role.may(Permission::Operate) => Err(forbidden(
+            "only a cluster_admin can create, rotate or revoke a cluster_admin credential or a join token",
+        )),
         _ => Ok(()),
     }
 }

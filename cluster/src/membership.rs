@@ -52,6 +52,7 @@ mod leadership;
 mod local_settings;
 pub mod members;
 pub mod messages;
+pub mod new_nodes;
 pub mod placements;
 pub mod readiness;
 pub mod rebalance;
@@ -105,7 +106,6 @@ pub fn register(membership: &Arc<Membership>, handlers: &mut Handlers) {
         .on(|membership, caller, GetStatus {}| status_for(membership, caller))
         .on(async |membership, _, ListMembers {}| Ok(members::list(membership).await))
         .on(async |membership, _, ConfirmClock {}| Ok(clock_probes::confirm(&membership).await))
-        .on(members::invite)
         .on(|membership, by, DrainMember { node, body }| members::order(membership, by, node, Drain, body.dry_run))
         .on(|membership, by, UndrainMember { node, body }| members::order(membership, by, node, Undrain, body.dry_run))
         .on(|membership, by, RemoveMember { node, body }| members::order(membership, by, node, Leave, body.dry_run))

@@ -719,6 +719,9 @@ impl EventV1 {
             Self::Credential { credential, .. } if !credential.groups.is_empty() => {
                 format!("groups: {}", credential.groups.join(", "))
             }
+            Self::Credential { credential, .. } if !credential.regions.is_empty() => {
+                format!("regions: {}", credential.regions.join(", "))
+            }
             Self::Grant(grant) => format!("until {}", time::rfc3339(grant.until_ns)),
             Self::Issuer(spec) => spec.url.clone(),
             Self::Channel(channel) => channel.describe(),

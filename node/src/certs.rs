@@ -1,38 +1,42 @@
-//! Creates certificate authorities (CAs), issues node certificates, and reads PEM files for rustls.
+//! The cluster's certificate authority (CA), and the two certificates that it issues to each node.
 //!
-//! All keys are generated on demand. No key is embedded in the program or stored in the repository.
-//! Operators may use their own CA instead. A node certificate must have exactly one name of the
-//! form `node-<id>.nethical`, allow both server and client authentication, and be signed by the CA
-//! that all nodes share.
+//! Every node has the CA's key in its keyring, and issues its own certificates when it starts. They
+//! exist only in memory.
+//!
+//! - The *peer certificate* identifies the node to other nodes. It is valid as long as the CA. Peers
+//!   also check the node's pinned key and its membership, so expiry would add no protection.
+//! - The *server certificate* identifies the listeners to clients. It has a new key each time, and
+//!   [`crate::renewal`] replaces it before it expires.
+#![allow(clippy::disallowed_methods, reason = "the node's outermost layer: certificates are dated by the wall clock")]
 
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, anyhow};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
+    KeyUsagePurpose, PublicKeyData as _,
 };
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use sha2::{Digest, Sha256};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-/// Validity period of the CA and of all certificates. It is long because renewal is manual, and all
-/// certificates of a cluster expire on the same day. A long validity does not delay revocation: a
-/// node loses access when it leaves the cluster, even if its certificate is still valid.
-const VALID: Duration = Duration::from_secs(10 * 365 * 86_400);
-/// Certificates are backdated by this much, so that a node with a slow clock accepts a newly issued
+use nethical_audit::keys::Keyring;
+use nethical_protocol::ids::NodeId;
+
+/// Validity period of the CA.
+const CA_LIFETIME: Duration = Duration::from_secs(10 * 365 * 86_400);
+/// Certificates are backdated by this much, so that a host with a slow clock accepts a newly issued
 /// certificate. This must cover `nethical dev --sample`, whose clock starts four weeks in the past.
 const BACKDATED: Duration = Duration::from_secs(30 * 86_400);
 
-/// A certificate authority (CA), as stored on disk.
+/// A certificate authority (CA).
 #[derive(Clone)]
-pub struct CaFiles {
+pub struct Ca {
     /// The CA certificate in PEM format.
     pub cert_pem: String,
-    /// The CA's private key in PEM format. Anyone who has it can issue node certificates.
+    /// The CA's private key in PEM format.
     pub key_pem: String,
-    /// Extra names to include in every node certificate, such as the name of a load balancer.
-    pub aliases: Vec<String>,
 }
 
 /// A TLS identity: a certificate chain, its private key and the trusted CAs.
@@ -45,71 +49,97 @@ pub struct Identity {
     pub authorities: Vec<CertificateDer<'static>>,
 }
 
-impl Identity {
-    /// Returns the earliest expiry time of any certificate in the chain or among the CAs, in
-    /// seconds since the Unix epoch. Returns `None` if a certificate cannot be parsed.
-    pub fn ends_s(&self) -> Option<i64> {
-        let all = self.chain.iter().chain(&self.authorities);
-        let ends = all.map(|one| Some(X509Certificate::from_der(one).ok()?.1.validity().not_after.timestamp()));
-        ends.collect::<Option<Vec<i64>>>()?.into_iter().min()
+impl Ca {
+    /// Creates a self-signed CA.
+    pub fn generate() -> anyhow::Result<Self> {
+        let key = KeyPair::generate().context("generating the CA key")?;
+        let mut params = params("nethical authority", Vec::new(), CA_LIFETIME)?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let certificate = params.self_signed(&key).context("signing the CA certificate")?;
+        Ok(Self { cert_pem: certificate.pem(), key_pem: key.serialize_pem() })
     }
-}
 
-/// Creates a self-signed CA.
-pub fn make_ca() -> anyhow::Result<CaFiles> {
-    let key = KeyPair::generate().context("generating the CA key")?;
-    let mut params = CertificateParams::new(Vec::new()).context("preparing the CA certificate")?;
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    name_and_date(&mut params, "nethical authority");
-    let certificate = params.self_signed(&key).context("signing the CA certificate")?;
-    Ok(CaFiles { cert_pem: certificate.pem(), key_pem: key.serialize_pem(), aliases: Vec::new() })
-}
-
-/// Issues a node certificate, and returns the certificate and its private key in PEM format.
-///
-/// The certificate is valid for `node-<id>.nethical`, `localhost`, 127.0.0.1, the CA's aliases and
-/// `extra_names`, which are DNS names or IP addresses that clients use to reach the node. Fails if
-/// one of these names identifies a different node.
-pub fn issue_node(ca: &CaFiles, node_id: u64, extra_names: &[String]) -> anyhow::Result<(String, String)> {
-    let own = format!("node-{node_id}.nethical");
-    let taken = |name: &&String| name.starts_with("node-") && name.ends_with(".nethical");
-    if let Some(clash) = extra_names.iter().chain(&ca.aliases).filter(taken).find(|name| **name != own) {
-        bail!(
-            "cannot issue the node's certificate: the name {clash:?} identifies another node; remove it from the \
-            hosts and aliases"
-        );
+    /// Returns the CA that a keyring contains.
+    pub fn of(keyring: &Keyring) -> Self {
+        Self { cert_pem: keyring.ca_cert_pem.clone(), key_pem: keyring.ca_key_pem.clone() }
     }
-    let mut names = vec![own.clone(), "localhost".to_owned(), "127.0.0.1".to_owned()];
-    for name in extra_names.iter().chain(&ca.aliases) {
-        if !names.contains(name) {
-            names.push(name.clone());
+
+    /// Returns the CA's certificate.
+    pub fn certificate(&self) -> anyhow::Result<CertificateDer<'static>> {
+        CertificateDer::from_pem_slice(self.cert_pem.as_bytes()).context("reading the CA certificate")
+    }
+
+    /// Issues the peer certificate of `node` for the private key `key_pem`. The chain includes the CA,
+    /// because a joining node knows only the CA's fingerprint.
+    pub fn peer_identity(&self, node: NodeId, key_pem: &str) -> anyhow::Result<Identity> {
+        let ca = self.certificate()?;
+        let name = format!("node-{node}.nethical");
+        let mut params = params(&name, vec![name.clone()], CA_LIFETIME)?;
+        // Use the CA's dates, so that a node with a wrong clock can still connect and detect the error.
+        let (_, parsed) = X509Certificate::from_der(&ca).context("reading the CA certificate")?;
+        params.not_before = parsed.validity().not_before.to_datetime();
+        params.not_after = parsed.validity().not_after.to_datetime();
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+
+        let leaf = self.sign(params, key_pem)?;
+        Ok(Identity { chain: vec![leaf, ca.clone()], key: load_key(key_pem)?, authorities: vec![ca] })
+    }
+
+    /// Issues a server certificate for `localhost`, 127.0.0.1 and `hosts`, which are DNS names or IP
+    /// addresses. The result trusts no CA for client certificates.
+    pub fn server_identity(&self, hosts: &[String], lifetime: Duration) -> anyhow::Result<Identity> {
+        let mut names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
+        for host in hosts {
+            if !names.contains(host) {
+                names.push(host.clone());
+            }
         }
+        let mut params = params("nethical node", names, lifetime)?;
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+
+        let key_pem = generate_key()?;
+        Ok(Identity { chain: vec![self.sign(params, &key_pem)?], key: load_key(&key_pem)?, authorities: Vec::new() })
     }
-    let ca_key = KeyPair::from_pem(&ca.key_pem).context("reading the CA key")?;
-    let issuer = Issuer::from_ca_cert_pem(&ca.cert_pem, ca_key).context("reading the CA certificate")?;
-    let key = KeyPair::generate().with_context(|| format!("generating a key for {own}"))?;
-    let mut params = CertificateParams::new(names).with_context(|| {
-        format!(
-            "invalid host names for the certificate of \
-        {own}"
-        )
-    })?;
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    params.use_authority_key_identifier_extension = true;
-    name_and_date(&mut params, &own);
-    let certificate = params.signed_by(&key, &issuer).with_context(|| format!("signing the certificate of {own}"))?;
-    Ok((certificate.pem(), key.serialize_pem()))
+
+    fn sign(&self, mut params: CertificateParams, key_pem: &str) -> anyhow::Result<CertificateDer<'static>> {
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.use_authority_key_identifier_extension = true;
+        let ca_key = KeyPair::from_pem(&self.key_pem).context("reading the CA key")?;
+        let issuer = Issuer::from_ca_cert_pem(&self.cert_pem, ca_key).context("reading the CA certificate")?;
+        let key = KeyPair::from_pem(key_pem).context("reading the certificate's key")?;
+        Ok(params.signed_by(&key, &issuer).context("signing a certificate")?.der().clone())
+    }
 }
 
-#[allow(clippy::disallowed_methods, reason = "the node's outermost layer: certificates are dated by the wall clock")]
-fn name_and_date(params: &mut CertificateParams, common_name: &str) {
+fn params(common_name: &str, names: Vec<String>, lifetime: Duration) -> anyhow::Result<CertificateParams> {
+    let mut params = CertificateParams::new(names).context("invalid host name for a certificate")?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, common_name);
     let now = SystemTime::now();
     params.not_before = (now - BACKDATED).into();
-    params.not_after = (now + VALID).into();
+    params.not_after = (now + lifetime).into();
+    Ok(params)
+}
+
+/// Generates an ECDSA P-256 private key in PEM format.
+pub fn generate_key() -> anyhow::Result<String> {
+    Ok(KeyPair::generate().context("generating a private key")?.serialize_pem())
+}
+
+/// Returns the SHA-256 digest of the public key that belongs to a private key, in hex. It equals the
+/// [`nethical_os::quic::key_fingerprint`] of the key's certificates.
+pub fn fingerprint(key_pem: &str) -> anyhow::Result<String> {
+    let key = KeyPair::from_pem(key_pem).context("reading a private key")?;
+    Ok(hex::encode(Sha256::digest(key.subject_public_key_info())))
+}
+
+/// Returns the earliest expiry time of the certificates, in seconds since the Unix epoch. Returns
+/// `None` if there is no certificate, or one cannot be parsed.
+pub fn expiry_s(certificates: &[CertificateDer<'_>]) -> Option<i64> {
+    let ends =
+        certificates.iter().map(|one| Some(X509Certificate::from_der(one).ok()?.1.validity().not_after.timestamp()));
+    ends.collect::<Option<Vec<i64>>>()?.into_iter().min()
 }
 
 /// Returns the first private key in a PEM string.
@@ -119,92 +149,50 @@ pub fn load_key(pem: &str) -> anyhow::Result<PrivateKeyDer<'static>> {
 
 #[cfg(test)]
 mod tests {
-    use nethical_os::quic::node_of_certificate;
-    use nethical_protocol::ids::NodeId;
     use std::sync::Arc;
 
-    use nethical_cli::connect::certificates::load_certificates;
+    use rustls::RootCertStore;
+    use rustls::client::WebPkiServerVerifier;
+    use rustls::client::danger::ServerCertVerifier as _;
+    use rustls_pki_types::{ServerName, UnixTime};
+
+    use nethical_os::quic::{key_fingerprint, node_of_certificate};
 
     use super::*;
 
-    use rustls::client::WebPkiServerVerifier;
-    use rustls::client::danger::ServerCertVerifier as _;
-    use rustls::server::WebPkiClientVerifier;
-    use rustls::{Error, RootCertStore};
-    use rustls_pki_types::{ServerName, UnixTime};
+    const DAY: Duration = Duration::from_secs(86_400);
 
-    fn roots(ca: &CaFiles) -> Arc<RootCertStore> {
+    fn is_valid(ca: &Ca, identity: &Identity, name: &'static str, after: Duration) -> bool {
         let mut roots = RootCertStore::empty();
-        roots.add(load_certificates(&ca.cert_pem).expect("own PEM").remove(0)).expect("own authority");
-        Arc::new(roots)
-    }
-
-    /// Issues a client certificate, which does not identify a node.
-    fn issue_client(ca: &CaFiles, name: &str) -> anyhow::Result<(String, String)> {
-        let issuer = Issuer::from_ca_cert_pem(&ca.cert_pem, KeyPair::from_pem(&ca.key_pem)?)?;
-        let key = KeyPair::generate()?;
-        let mut params = CertificateParams::default();
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        name_and_date(&mut params, name);
-        Ok((params.signed_by(&key, &issuer)?.pem(), key.serialize_pem()))
-    }
-
-    fn verify_server(ca: &CaFiles, cert_pem: &str, name: &'static str) -> Result<(), Error> {
+        roots.add(ca.certificate().expect("own PEM")).expect("own authority");
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let verifier = WebPkiServerVerifier::builder_with_provider(roots(ca), provider).build().expect("a verifier");
-        let leaf = load_certificates(cert_pem).expect("own PEM").remove(0);
-        let name = ServerName::try_from(name).expect("a name");
-        verifier.verify_server_cert(&leaf, &[], &name, &[], UnixTime::now()).map(drop)
-    }
-
-    fn verify_client(ca: &CaFiles, cert_pem: &str) -> Result<(), Error> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots(ca), provider).build().expect("a verifier");
-        let leaf = load_certificates(cert_pem).expect("own PEM").remove(0);
-        verifier.verify_client_cert(&leaf, &[], UnixTime::now()).map(drop)
+        let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().expect("built");
+        let at = UnixTime::since_unix_epoch(Duration::from_secs(UnixTime::now().as_secs()) + after);
+        verifier
+            .verify_server_cert(&identity.chain[0], &[], &ServerName::try_from(name).expect("a name"), &[], at)
+            .is_ok()
     }
 
     #[test]
-    fn a_node_certificate_is_valid_as_client_and_as_server_under_all_its_names() {
-        let ca = make_ca().expect("an authority");
-        let (cert, key) = issue_node(&ca, 3, &["edge.example".to_owned(), "10.0.0.3".to_owned()]).expect("issued");
-        for name in ["node-3.nethical", "localhost", "127.0.0.1", "edge.example", "10.0.0.3"] {
-            assert_eq!(verify_server(&ca, &cert, name), Ok(()), "{name}");
+    fn a_peer_certificate_names_only_its_node_and_has_the_fingerprint_of_its_key() {
+        let ca = Ca::generate().expect("an authority");
+        let key = generate_key().expect("a key");
+        let peer = ca.peer_identity(NodeId(3), &key).expect("issued");
+
+        assert_eq!(node_of_certificate(&peer.chain[0]), Some(NodeId(3)));
+        assert_eq!(key_fingerprint(&peer.chain[0]).map(hex::encode), fingerprint(&key).ok());
+        assert!(is_valid(&ca, &peer, "node-3.nethical", DAY * 3_000) && !is_valid(&ca, &peer, "localhost", DAY));
+    }
+
+    #[test]
+    fn a_server_certificate_is_valid_for_its_hosts_and_its_lifetime() {
+        let ca = Ca::generate().expect("an authority");
+        let server = ca.server_identity(&["edge.example".to_owned(), "10.0.0.3".to_owned()], DAY * 90).expect("issued");
+
+        for name in ["localhost", "127.0.0.1", "edge.example", "10.0.0.3"] {
+            assert!(is_valid(&ca, &server, name, DAY * 89), "{name}");
         }
-        assert!(verify_server(&ca, &cert, "node-4.nethical").is_err());
-        assert_eq!(verify_client(&ca, &cert), Ok(()));
-        assert!(load_key(&key).is_ok());
-        let leaf = load_certificates(&cert).expect("own PEM").remove(0);
-        assert_eq!(node_of_certificate(&leaf), Some(NodeId(3)));
-        assert!(issue_node(&ca, 3, &["node-4.nethical".to_owned()]).is_err(), "one certificate, one node");
-    }
-
-    #[test]
-    fn every_node_certificate_includes_the_aliases_of_the_ca() {
-        let ca = CaFiles { aliases: vec!["zoo.default.svc".to_owned()], ..make_ca().expect("an authority") };
-        let (cert, _key) = issue_node(&ca, 2, &[]).expect("issued");
-        assert_eq!(verify_server(&ca, &cert, "zoo.default.svc"), Ok(()));
-        let ca = CaFiles { aliases: vec!["node-1.nethical".to_owned()], ..ca };
-        assert!(issue_node(&ca, 2, &[]).is_err(), "one certificate, one node");
-    }
-
-    #[test]
-    fn a_client_certificate_is_not_valid_for_a_node_or_a_server() {
-        let ca = make_ca().expect("an authority");
-        let (cert, _key) = issue_client(&ca, "billing").expect("issued");
-        assert_eq!(verify_client(&ca, &cert), Ok(()));
-        assert!(verify_server(&ca, &cert, "localhost").is_err());
-        assert_eq!(node_of_certificate(&load_certificates(&cert).expect("own PEM").remove(0)), None);
-    }
-
-    #[test]
-    fn another_ca_is_not_trusted_and_every_certificate_gets_a_new_key() {
-        let ca = make_ca().expect("an authority");
-        let other = make_ca().expect("an authority");
-        let (cert, key) = issue_node(&ca, 1, &[]).expect("issued");
-        assert!(verify_server(&other, &cert, "node-1.nethical").is_err());
-        assert!(verify_client(&other, &cert).is_err());
-        assert_ne!(issue_node(&ca, 1, &[]).expect("issued").1, key);
-        assert!(load_certificates("").is_err() && load_key(&cert).is_err());
+        assert!(!is_valid(&ca, &server, "localhost", DAY * 91));
+        assert!(!is_valid(&Ca::generate().expect("an authority"), &server, "localhost", DAY));
     }
 }

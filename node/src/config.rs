@@ -4,8 +4,10 @@
 //! the built-in defaults, the `--config` file, the `--env-file`, `NETHICAL_*` environment variables
 //! and flags. Problems in all layers are reported together, with their line numbers.
 //!
-//! If the data residency setting is missing or misspelt, the node does not start. It never falls
-//! back to a permissive default. The `run` module starts a node from the resulting configuration.
+//! A node without a configured id has one more layer below the file (see [`provisioned`]).
+//!
+//! If the data residency setting is misspelt, or missing from a configuration with a node id, the
+//! node does not start. The `run` module starts a node from the resulting configuration.
 #![allow(clippy::disallowed_methods, reason = "the node's outermost layer reads files and the environment")]
 
 use nethical_protocol::ids::NodeId;
@@ -17,6 +19,7 @@ pub mod file;
 pub mod keys;
 pub mod load;
 pub mod networks;
+pub mod provisioned;
 pub mod variables;
 
 pub use keys::NodeConfig;

@@ -9,9 +9,9 @@
 //! DIR/dev.json                    the initial options, and the nodes that have joined or left
 //! DIR/clock-behind                exists while `--sample` records its history
 //! DIR/admin-token                 the developer token, which the user's commands find automatically
-//! DIR/ca/ca.pem, ca-key.pem       the development certificate authority
-//! DIR/node-<k>/config.toml        rewritten at each start; data, certificates and keyring are kept
-//! DIR/node-<k>/{ca,cert,key}.pem, keyring, kek, data/, pid, log
+//! DIR/ca/ca.pem                   the certificate of the cluster's CA
+//! DIR/node-<k>/config.toml        rewritten at each start; the data and the keyring are kept
+//! DIR/node-<k>/ca.pem, keyring, kek, data/, pid, log
 //! ```
 #![allow(clippy::disallowed_methods, reason = "starts processes and waits for them; there is no `Env` outside a node")]
 

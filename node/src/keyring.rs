@@ -26,7 +26,7 @@ use nethical_audit::keys::{KEY_BYTES, Keyring};
 use nethical_cli::files::{read_text, replace_durably};
 use nethical_env::KeyringFile;
 
-use crate::bootstrap::files::{random, shred};
+use crate::bootstrap::files::{random, replace, shred};
 use crate::config::NodeConfig;
 
 /// The keyring file and the key that decrypts it.
@@ -69,6 +69,11 @@ impl EncryptedKeyringFile {
         let keyring = self.read()?;
         self.sweep().with_context(|| format!("removing the previous version of {}", self.path.display()))?;
         Ok(keyring)
+    }
+
+    /// Writes the keyring of a new node.
+    pub fn create(&self, keyring: &Keyring) -> anyhow::Result<()> {
+        replace(&self.path, &keyring.encode_encrypted(&self.kek, random()?))
     }
 
     /// Reads and decrypts the keyring without modifying any file.

@@ -17,6 +17,7 @@ mod cli;
 mod config;
 mod demo;
 mod dev;
+mod drain;
 mod keyring;
 mod policy_sandbox;
 #[cfg(test)]
@@ -26,7 +27,6 @@ mod run;
 mod server;
 mod supervisor;
 mod telemetry;
-mod undrain;
 
 pub use cli::definition as command_line;
 

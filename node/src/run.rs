@@ -32,19 +32,21 @@ use nethical_os::socket::bind_tcp;
 use nethical_policy::default_bundle_text;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::ring::RingNode;
-use nethical_protocol::topology::Addresses;
+use nethical_protocol::topology::{Addresses, Topology};
 use nethical_raft::group::Timing;
 
 use crate::ballast::{self, Ballast};
-use crate::bootstrap::LEFT;
 use crate::bootstrap::files::random;
-use crate::certs::Identity;
+use crate::bootstrap::settings::Settings;
+use crate::bootstrap::{LEFT, join};
+use crate::certs::{self, Ca, Identity};
 use crate::config::{NodeConfig, PeerConfig, admin_token};
 use crate::keyring::EncryptedKeyringFile;
 use crate::output::{Exit, stop};
+use crate::renewal::ListenerTls;
 use crate::supervisor::tunnel::Tunnels;
 use crate::supervisor::{TaskSupervisor, remote};
-use crate::{backup, renewal, telemetry, undrain};
+use crate::{backup, drain, telemetry};
 
 mod decommission;
 mod ledger_metrics;
@@ -60,8 +62,8 @@ const SNAPSHOT_WAIT: Duration = Duration::from_secs(2);
 /// one.
 const TWIN_WAIT: Duration = Duration::from_secs(15);
 
-/// Runs a node until it receives SIGINT or SIGTERM.
-pub fn run_node(config: NodeConfig) -> anyhow::Result<()> {
+/// Runs a node until it receives SIGINT or SIGTERM. Nodes that join through it inherit `shared`.
+pub fn run_node(config: NodeConfig, shared: Settings) -> anyhow::Result<()> {
     // Some systems enable transparent huge pages by default. They double the memory use of a new
     // node, because each thread touches a small part of many huge pages. If this call fails, the
     // only effect is higher memory use.
@@ -85,7 +87,7 @@ pub fn run_node(config: NodeConfig) -> anyhow::Result<()> {
             .enable_all()
             .build()
             .context("starting the runtime")?;
-        match runtime.block_on(serve(&config)) {
+        match runtime.block_on(serve(&config, shared)) {
             Ok(Ended::Left) => {}
             ended => {
                 runtime.shutdown_timeout(Duration::from_secs(1));
@@ -125,7 +127,7 @@ fn worker_threads() -> usize {
     given.unwrap_or_else(|| std::thread::available_parallelism().map_or(2, std::num::NonZero::get)).max(2)
 }
 
-async fn serve(config: &NodeConfig) -> anyhow::Result<Ended> {
+async fn serve(config: &NodeConfig, shared: Settings) -> anyhow::Result<Ended> {
     let scope = Scope::new(random()?);
     let data = config.data_dir.display();
     let disk = RealDisk::new(&config.data_dir).with_context(|| format!("opening the data directory {data}"))?;
@@ -133,7 +135,7 @@ async fn serve(config: &NodeConfig) -> anyhow::Result<Ended> {
     let _lock = disk.lock().map_err(|error| unlocked(&data.to_string(), error))?;
     let mut ballast = Ballast::new(&config.data_dir, config.ballast_bytes);
     ballast.make_space().and_then(|()| ballast.refresh()).with_context(|| format!("checking free space in {data}"))?;
-    let ended = serve_in(&scope, disk, ballast, config).await;
+    let ended = serve_in(&scope, disk, ballast, config, shared).await;
     // Stop the remaining tasks before the runtime shuts down, even after an error.
     scope.kill();
     ended
@@ -158,19 +160,33 @@ fn unlocked(data: &str, error: std::io::Error) -> anyhow::Error {
     anyhow::Error::new(error).context(why)
 }
 
-async fn serve_in(scope: &Scope, disk: RealDisk, ballast: Ballast, config: &NodeConfig) -> anyhow::Result<Ended> {
-    let options = options(config);
+async fn serve_in(
+    scope: &Scope,
+    disk: RealDisk,
+    ballast: Ballast,
+    config: &NodeConfig,
+    shared: Settings,
+) -> anyhow::Result<Ended> {
+    let mut options = options(config);
     // Compare the configuration with the data directory first. If the cluster name or node id is
     // wrong, loading the keys and certificates would fail too, but with a less clear error.
-    bootstrap::fit(&disk, &options).await.map_err(refused)?;
+    let record = bootstrap::fit(&disk, &options).await.map_err(refused)?;
     let listener =
         bind_tcp(config.http_listen).with_context(|| format!("binding the HTTP listener to {}", config.http_listen))?;
     let (keyring, file) = keyring(config)?;
     bootstrap::check_cluster(&disk, &keyring).await.map_err(refused)?;
-    let files = renewal::Files::read(config)?;
-    renewal::ExpiryWarning::default().announce(&files);
-    refuse_duplicate_node(config, &disk, files.peer()?).await?;
-    let (env, transport) = env(config, scope, disk, keyring.id, Arc::new(file), files.peer()?)?;
+    let ca = Ca::of(&keyring);
+    let listener_tls = ListenerTls::new(config, &ca)?;
+    options.key_fingerprint = certs::fingerprint(&keyring.node_key_pem)?;
+    options.ca_fingerprint = certs::fingerprint(&ca.key_pem)?;
+
+    let known = topology::load(&disk).await.context("reading the list of cluster members from the data directory")?;
+    let peer_identity = || ca.peer_identity(config.node, &keyring.node_key_pem);
+    refuse_duplicate_node(config, known.as_ref(), peer_identity()?).await?;
+    let (env, transport) = env(config, scope, disk, keyring.id, Arc::new(file), peer_identity()?)?;
+    for topology in known.iter().chain(record.as_ref().map(|record| &record.topology)) {
+        pin_keys(&transport, topology);
+    }
     let (env, tunnels) = Tunnels::through(env);
     let prepared = Arc::new(Prepared::default());
     nethical_cluster::pricing::load();
@@ -180,9 +196,13 @@ async fn serve_in(scope: &Scope, disk: RealDisk, ballast: Ballast, config: &Node
         "starting this node's storage and \
         replication",
     )?;
+    scope.spawn(follow_keys(transport.clone(), handles.topology.subscribe()));
+    transport.serve_joins(join::handler(&handles.membership, shared));
+    handles.machine.record_certificate_expiry(certs::expiry_s(&[ca.certificate()?]).unwrap_or(0));
+
     let (stopping, stop) = watch::channel(false);
     let bans = listeners::bans(config, &handles);
-    let certificates = listeners::Certificates { files, transport: transport.clone() };
+    let certificates = listeners::Certificates { ca, tls: listener_tls };
     let listeners = listeners::open(config, scope, listener, &handles, stop, &bans, certificates).await?;
     scope.spawn(maintenance::watch_disk_space(ballast, handles.machine.clone(), config.node));
     scope.spawn(ledger_metrics::update(handles.stats.clone()));
@@ -193,9 +213,8 @@ async fn serve_in(scope: &Scope, disk: RealDisk, ballast: Ballast, config: &Node
         bans,
     ));
     remote::spawn(TaskSupervisor(handles.supervision.clone()), tunnels);
-    if config.undrain_on_start {
-        scope.spawn(undrain::undrain_when_ready(Arc::new(handles.service(|_| ())), config.node));
-    }
+    let undraining = (config.drain_on_stop_s > 0)
+        .then(|| scope.spawn(drain::undrain_when_ready(Arc::new(handles.service(|_| ())), config.node)));
     tracing::info!(node = %config.node, region = %config.region, zone = %config.zone, http = %config.http_listen, quic = %config.quic_listen, "listeners are open");
     let mut refusal = handles.membership.refusal.subscribe();
     let clock = handles.env.clock.clone();
@@ -210,12 +229,37 @@ async fn serve_in(scope: &Scope, disk: RealDisk, ballast: Ballast, config: &Node
         },
     };
     tracing::info!("stopping");
+    if let (Some(undraining), Ok(Ended::Stopped)) = (undraining, &ended) {
+        undraining.abort();
+        let timeout = Duration::from_secs(config.drain_on_stop_s);
+        drain::drain(Arc::new(handles.service(|_| ())), config.node, timeout).await;
+    }
     stopping.send_replace(true);
     for server in listeners {
         let _ = server.await;
     }
     finish(&handles).await;
     ended
+}
+
+/// Makes the transport require the key that the topology lists for each member.
+fn pin_keys(transport: &QuicPeerTransport, topology: &Topology) {
+    for member in &topology.members {
+        if let Some(fingerprint) = hex::decode(&member.key_fingerprint).ok().and_then(|bytes| bytes.try_into().ok()) {
+            transport.pin_key(member.node, fingerprint);
+        }
+    }
+}
+
+/// Pins the keys of new members, until the node stops.
+async fn follow_keys(transport: Arc<QuicPeerTransport>, mut topology: watch::Receiver<Arc<Topology>>) {
+    loop {
+        let latest = topology.borrow_and_update().clone();
+        pin_keys(&transport, &latest);
+        if topology.changed().await.is_err() {
+            return;
+        }
+    }
 }
 
 /// Waits until a majority of peers have rejected this node because they belong to a different
@@ -234,7 +278,7 @@ async fn refused_as_foreign(handles: &NodeHandles, transport: &QuicPeerTransport
     let own = handles.membership.cluster_id.get().map(|id| format!(" (cluster {})", short(id))).unwrap_or_default();
     Some(Refusal::Differs(format!(
         "most of the other nodes ({peers}) belong to another cluster than this node{own}. Check all nodes for a data \
-         directory, keyring or invitation that is left over from a different cluster, such as a test cluster. No data \
+         directory or keyring that is left over from a different cluster, such as a test cluster. No data \
          was exchanged or deleted"
     )))
 }
@@ -242,9 +286,12 @@ async fn refused_as_foreign(handles: &NodeHandles, transport: &QuicPeerTransport
 /// Fails if another process with this node id is already running. Looks for that process at this
 /// node's configured address, and at the node's last known address, which is stored in the data
 /// directory.
-async fn refuse_duplicate_node(config: &NodeConfig, disk: &RealDisk, identity: Identity) -> anyhow::Result<()> {
+async fn refuse_duplicate_node(
+    config: &NodeConfig,
+    known: Option<&Topology>,
+    identity: Identity,
+) -> anyhow::Result<()> {
     let node = config.node;
-    let known = topology::load(disk).await.context("reading the list of cluster members from the data directory")?;
     let former = known.and_then(|known| Some(known.member(node)?.addresses.peer.clone()));
     let own = config.peers.iter().filter(|peer| peer.id == node).map(|peer| peer.peer.clone());
     let names: Vec<String> = own.chain(former).collect();
@@ -254,7 +301,7 @@ async fn refuse_duplicate_node(config: &NodeConfig, disk: &RealDisk, identity: I
 }
 
 fn twin(reason: &str) -> anyhow::Error {
-    let hint = "to add a node, use `nethical node invite` instead of copying a directory or an invitation";
+    let hint = "to add a node, start it with an empty data directory and a join token instead of copying a directory";
     stop(Exit::Refused, format!("cannot start the node: {reason}; {hint}"))
 }
 
@@ -338,6 +385,9 @@ fn options(config: &NodeConfig) -> Options {
     Options {
         cluster: config.cluster.clone(),
         node: config.node,
+        // These are set once the keyring has been opened.
+        key_fingerprint: String::new(),
+        ca_fingerprint: String::new(),
         pid: std::process::id(),
         nodes,
         addresses: config.peers.iter().map(addresses).collect(),

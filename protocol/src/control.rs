@@ -33,7 +33,7 @@ mod issuer;
 mod limit;
 mod limit_edit;
 
-pub use credential::{ADMIN_TOKEN_PREFIX, Credential, CredentialMatch, KEY_PREFIX, Lineage, Proof};
+pub use credential::{ADMIN_TOKEN_PREFIX, Credential, CredentialMatch, JOIN_TOKEN_PREFIX, KEY_PREFIX, Lineage, Proof};
 pub use issuer::{Grant, IssuerSpec, claim_of};
 pub use limit::{
     CalendarWindow, EVERY_TENANT, KeyPart, LimitFact, LimitKind, LimitOwner, LimitSpec, Overrun, PLANS, ToolsFact,

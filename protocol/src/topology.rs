@@ -111,13 +111,25 @@ pub struct Member {
     pub presumed_dead: bool,
     /// The node's network addresses.
     pub addresses: Addresses,
+    /// SHA-256 of the node's public key, in hex. Other nodes accept only this key for the node's id.
+    /// Empty until the key is known.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub key_fingerprint: String,
 }
 
 impl Member {
     /// Creates a member whose addresses are not known yet.
     pub fn new(node: &RingNode, state: MemberState) -> Self {
         let RingNode { node, region, zone } = node.clone();
-        Self { node, region, zone, state, presumed_dead: false, addresses: Addresses::default() }
+        Self {
+            node,
+            region,
+            zone,
+            state,
+            presumed_dead: false,
+            addresses: Addresses::default(),
+            key_fingerprint: String::new(),
+        }
     }
 }
 
@@ -224,6 +236,13 @@ pub enum Change {
         node: NodeId,
         /// The node's addresses.
         addresses: Addresses,
+    },
+    /// Records the key of a member that has none yet, as is the case after a restore.
+    KeyPinned {
+        /// The node's id.
+        node: NodeId,
+        /// See [`Member::key_fingerprint`].
+        key_fingerprint: String,
     },
     /// Changes the state of a member.
     Became {
@@ -435,13 +454,22 @@ impl Topology {
             Change::Admitted(member) if member.node != self.next_node() || member.state != MemberState::Joining => {
                 Err(format!("the id of the next new member must be {}, not {}", self.next_node(), member.node))
             }
-            Change::Admitted(Member { region, zone, .. }) => {
+            Change::Admitted(Member { region, zone, key_fingerprint, .. }) => {
+                if !key_fingerprint.is_empty() && self.members.iter().any(|one| one.key_fingerprint == *key_fingerprint)
+                {
+                    return Err("the key of the new node already belongs to another node".to_owned());
+                }
                 check_place_name("region", region)?;
                 if zone.is_empty() { Ok(true) } else { check_place_name("zone", zone).map(|()| true) }
             }
             Change::Announced { node, addresses } => match self.expect_member(*node)? {
                 Member { state: MemberState::Left, .. } => Err(format!("node {node} has left the cluster")),
                 member => Ok(member.state == MemberState::Joining || member.addresses != *addresses),
+            },
+            Change::KeyPinned { node, key_fingerprint } => match &self.expect_member(*node)?.key_fingerprint {
+                pinned if pinned == key_fingerprint => Ok(false),
+                pinned if pinned.is_empty() => Ok(true),
+                _ => Err(format!("node {node} already has a different key")),
             },
             Change::Became { node, state } => self.check_state(*node, *state),
             Change::Placed { group, wanted } => self.check_placed(self.expect_placement(*group)?, wanted),
@@ -557,6 +585,9 @@ impl Topology {
         match change {
             Change::Admitted(member) => self.members.push(member.clone()),
             Change::Announced { node, addresses } => self.announce(*node, addresses),
+            Change::KeyPinned { node, key_fingerprint } => {
+                self.with_member(*node, |member| member.key_fingerprint.clone_from(key_fingerprint));
+            }
             Change::Became { node, state } => {
                 self.with_member(*node, |member| member.state = *state);
                 if matches!(state, MemberState::Up | MemberState::Draining) {

@@ -347,7 +347,7 @@ pub enum AdminOpKind {
         /// Time until the revocation, in milliseconds.
         for_ms: u64,
     },
-    /// Invite the next spare node.
+    /// Admit the next spare node.
     Join,
     /// Remove a node from the cluster gracefully and permanently.
     Leave {

@@ -66,7 +66,7 @@ const RESTART_AFTER: Duration = Duration::from_millis(700);
 
 /// Fault id that keeps a machine powered off after its node has left the cluster.
 const GONE: u32 = u32::MAX - 1;
-/// Fault id that keeps a spare machine powered off until its node is invited.
+/// Fault id that keeps a spare machine powered off until its node is admitted.
 const SPARE: u32 = u32::MAX - 2;
 
 /// The ways in which a node can crash.
@@ -285,7 +285,7 @@ impl Fleet {
             .collect()
     }
 
-    /// Powers on a spare machine after its node has been invited to the cluster.
+    /// Powers on a spare machine after its node has been admitted to the cluster.
     pub fn admit(&self, node: NodeId) {
         self.power_on(node, SPARE);
     }

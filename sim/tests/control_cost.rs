@@ -51,6 +51,7 @@ fn key(number: usize) -> ControlCommandV1 {
         since_ns: 0,
         by: "admin-token".to_owned(),
         lineage: Lineage::default(),
+        regions: Vec::new(),
     };
     ControlCommandV1::PutCredential { credential, ttl_s: 0, replaces: None }
 }

@@ -31,7 +31,7 @@ ATTACKERS = {
 class Cluster:
     def __init__(self, binary, directory, port, is_defended=False):
         """Bans and load shedding are off by default, so that all inputs reach the parsers."""
-        self.directory, self.token = directory, secrets.token_hex(16)
+        self.binary, self.directory, self.token = binary, directory, secrets.token_hex(16)
         self.http_ports = [port + node for node in NODES]
         self.quic_ports = [port + 10 + node for node in NODES]
         self.peer_ports = [port + 110 + node for node in NODES]
@@ -102,12 +102,21 @@ class Cluster:
             self.known["decision_id"].append(found[1].decode())
             del self.known["decision_id"][len(self.victim.decisions)]
 
-    def invite(self, count):
-        """Invites `count` new members and gives their certificates to the attacker."""
-        for _ in range(count):
-            invited = self.ask("POST", "/v1/members", {"region": "eu-west-1"})["node"]
+    def admit(self, count):
+        """Admits `count` new members and gives their keys to the attacker."""
+        spec = {"name": "join", "role": "join", "regions": ["eu-west-1"], "ttl_s": 600}
+        token = self.ask("POST", "/v1/keys", spec)["key"]
+        for index in range(count):
+            data = self.directory / f"attacker-{index}"
+            command = [self.binary, "node", "--region=eu-west-1", f"--data={data}"]
+            command += [f"--set=join.token={token}", f"--set=join.address={HOST}:{self.peer_ports[0]}"]
+            # The node exits right after its admission, because its HTTP port is in use.
+            command += [f"--http={HOST}:{self.http_ports[0]}", f"--peer={HOST}:{index + 1}"]
+            printed = subprocess.run(command, capture_output=True, text=True).stderr
+            member = int(re.search(r"as node (\d+)", printed)[1])
+            key = certificates.private_keys(data)[1]
             for node in NODES:
-                self.seats.put_nowait((node, certificates.issue(self.directory, invited)))
+                self.seats.put_nowait((node, certificates.issue(self.directory, member, key=key)))
 
     @asynccontextmanager
     async def seat(self):

@@ -94,7 +94,7 @@ def peer_calls(rng):
 
 
 async def member(cluster, rng):
-    """Sends frames of every kind, using the certificate of an invited node."""
+    """Sends frames of every kind, using the certificate of a joining node."""
     async with cluster.seat() as (node, identity):
         calls = []
         for _ in range(DRAWN):

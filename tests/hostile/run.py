@@ -104,7 +104,7 @@ class Run:
         for name, after in self.cluster.victim.state().items():
             if after != before[name]:
                 self.find(f"the victim's state was modified: {name}", before[name], after)
-        self.cluster.invite(2)
+        self.cluster.admit(2)
         await self.phase("admin token", ROOT, 1)
         self.check_growth(await self.phase("members", MEMBERS, ROUNDS))
 

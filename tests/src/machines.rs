@@ -1,4 +1,4 @@
-//! Runs clusters that were created with `nethical init`, in the way that an operator would. Each
+//! Runs clusters in the way that an operator would. Each
 //! node is a separate process with its own directory, and commands run in a shell.
 
 use std::collections::BTreeMap;
@@ -124,6 +124,14 @@ impl Machines {
             let process = Process::spawn(self.shell(&line).stdout(Stdio::null())).expect("it starts");
             self.nodes.insert(name, process);
         }
+    }
+
+    /// Starts a node from environment variables alone. `variables` is a list of shell assignments, and
+    /// `name` identifies the node for [`Machines::kill`].
+    pub fn start_with(&mut self, name: &str, variables: &str) {
+        let line = format!("exec env {variables} \"$BINARY\" node 2>>{name}.log");
+        let process = Process::spawn(self.shell(&line).stdout(Stdio::null())).expect("it starts");
+        self.nodes.insert(name.to_owned(), process);
     }
 
     /// Kills the nodes whose directories are below `prefix` (`kill -9`).

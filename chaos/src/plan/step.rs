@@ -78,7 +78,7 @@ pub enum Part {
 pub enum StepKind {
     /// Drain, restart and undrain the node.
     Restart,
-    /// Invite a new node and add it to the cluster.
+    /// Add a new node to the cluster.
     Join,
     /// Remove the node from the cluster permanently.
     Leave,

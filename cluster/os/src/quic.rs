@@ -43,7 +43,6 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
-use rustls::crypto::CryptoProvider;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::sync::watch;
 
@@ -128,7 +127,6 @@ pub enum QuicError {
 /// [`QuicPeerTransport::bind`], and are cancelled when that scope is killed.
 pub struct QuicPeerTransport {
     local: Arc<LocalEndpoint>,
-    provider: Arc<CryptoProvider>,
     bounds: QueueBounds,
     peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     service: OnceLock<Arc<dyn Service>>,
@@ -141,7 +139,7 @@ impl QuicPeerTransport {
         let QuicOptions { node, keyring_id, stack, peers, certificate_chain, key, ca, queue } = options;
         check_name(node, &certificate_chain)?;
         let secret = transport::reset_secret(&key);
-        let (server, client) = tls::configs(&clock, stack.provider.clone(), certificate_chain, key, ca)?;
+        let (server, client) = tls::configs(&clock, stack.provider, certificate_chain, key, ca)?;
         let (endpoint, client) =
             transport::endpoint(&scope, stack.socket, &secret, server, client).map_err(QuicError::Socket)?;
         let local = Arc::new(LocalEndpoint {
@@ -151,7 +149,7 @@ impl QuicPeerTransport {
             scope,
             clock,
             endpoint,
-            client: RwLock::new(client),
+            client,
             resolve: stack.resolve,
             members: Default::default(),
             pinned_keys: RwLock::default(),
@@ -160,35 +158,9 @@ impl QuicPeerTransport {
             duplicate: watch::Sender::default(),
             foreign: watch::Sender::default(),
         });
-        let transport = Arc::new(Self {
-            local,
-            provider: stack.provider,
-            bounds: queue,
-            peers: RwLock::default(),
-            service: OnceLock::new(),
-        });
+        let transport = Arc::new(Self { local, bounds: queue, peers: RwLock::default(), service: OnceLock::new() });
         transport.set_members(&peers);
         Ok(transport)
-    }
-
-    /// Replaces the certificate, private key and trusted CAs for new connections. Existing
-    /// connections stay open.
-    ///
-    /// # Errors
-    /// Fails without changing anything if the certificate is not issued for this node or does not
-    /// match the key.
-    pub fn renew(
-        &self,
-        chain: Vec<CertificateDer<'static>>,
-        key: PrivateKeyDer<'static>,
-        ca: Vec<CertificateDer<'static>>,
-    ) -> Result<(), QuicError> {
-        check_name(self.local.node, &chain)?;
-        let (server, client) = tls::configs(&self.local.clock, self.provider.clone(), chain, key, ca)?;
-        let (server, client) = transport::configured(&self.local.scope, server, client);
-        self.local.endpoint.set_server_config(Some(server));
-        *self.local.client.write() = client;
-        Ok(())
     }
 
     /// Requires the [`key_fingerprint`] of `node` to be `fingerprint` on all new connections. A

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use nethical_protocol::api::{KeyList, KeySpec, KeyView, NewKey, Revocation, RotateKeySpec};
 use nethical_protocol::control::caller::{Caller, Permission, Role, forbidden};
 use nethical_protocol::control::{
-    ADMIN_TOKEN_PREFIX, AgentHome, ControlAck, Credential, CredentialMatch, KEY_PREFIX, Lineage, Proof, TenantSpec,
+    ADMIN_TOKEN_PREFIX, AgentHome, ControlAck, Credential, CredentialMatch, JOIN_TOKEN_PREFIX, KEY_PREFIX, Lineage,
+    Proof, TenantSpec,
 };
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::GROUPS_MAX;
@@ -105,7 +106,7 @@ pub fn list(auth: &Auth, tenant: Option<&str>) -> KeyList {
 /// Creates a credential. If `spec` specifies a home (a set of partitions), the agents that the
 /// credential may act for are assigned to that home first.
 pub async fn create(auth: Arc<Auth>, caller: Arc<Caller>, spec: KeySpec) -> Result<NewKey, Problem> {
-    let KeySpec { name, role, tenant, agents, groups, home, ttl_s, certificate } = spec;
+    let KeySpec { name, role, tenant, agents, groups, home, ttl_s, certificate, regions } = spec;
     check_may_assign(&auth.rules.view(), &caller, &groups)?;
     let (id, key) = fresh(&auth, role);
     let (mark, key) = match certificate {
@@ -114,7 +115,8 @@ pub async fn create(auth: Arc<Auth>, caller: Arc<Caller>, spec: KeySpec) -> Resu
     };
     let by = caller.credential.clone();
     let lineage = lineage_of(&caller);
-    let credential = Credential { id, name, role, tenant, agents, groups, mark, until_ns: 0, since_ns: 0, by, lineage };
+    let credential =
+        Credential { id, name, role, tenant, agents, groups, regions, mark, until_ns: 0, since_ns: 0, by, lineage };
     if let Some(home) = home {
         assign_home(&auth, caller, &credential, &home).await?;
     }
@@ -222,8 +224,11 @@ async fn put(
 /// Generates a random credential id and an API key that contains the id.
 fn fresh(auth: &Auth, role: Role) -> (String, String) {
     let (id, secret) = random_id_and_secret(auth);
-    let prefix = if role == Role::Root { ADMIN_TOKEN_PREFIX } else { KEY_PREFIX };
-    let key = format!("{prefix}{id}_{secret}");
+    let key = match role {
+        Role::Root => format!("{ADMIN_TOKEN_PREFIX}{id}_{secret}"),
+        Role::Join => format!("{JOIN_TOKEN_PREFIX}{id}_{secret}_{}", auth.rules.options.ca_fingerprint),
+        _ => format!("{KEY_PREFIX}{id}_{secret}"),
+    };
     (id, key)
 }
 

@@ -255,6 +255,7 @@ mod tests {
             since_ns: 0,
             by: String::new(),
             lineage: Lineage::default(),
+            regions: Vec::new(),
         };
         ControlCommandV1::PutCredential { credential, ttl_s: 0, replaces: None }
     }

@@ -255,7 +255,7 @@ impl<'a> Triage<'a> {
             // An election takes a few seconds, so suggest checking the status again.
             None if self.condition() != Condition::Healthy => Some("nethical status".to_owned()),
             None if status.nodes.len() < status.replication_factor as usize => {
-                Some("nethical node invite --cluster DIR --region REGION --host HOST --out node.join".to_owned())
+                Some("nethical node token create --region REGION".to_owned())
             }
             None if status.moves > 0 => Some("nethical node list".to_owned()),
             None => draining.map(|node| format!("nethical node undrain {}", node.id)),

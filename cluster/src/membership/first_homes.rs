@@ -36,7 +36,9 @@ impl SettingsRequestV1 {
         let round_trips_ms = membership.round_trips.by_region(&membership.topology.now(), membership.options.node);
         let home = membership.options.home.clone();
         let may_create = may_create(&membership);
-        membership.cluster_id.get().is_none().then_some(SettingsResponseV1 { home, round_trips_ms, may_create })
+        let key_fingerprint = membership.options.key_fingerprint.clone();
+        let settings = SettingsResponseV1 { home, round_trips_ms, may_create, key_fingerprint };
+        membership.cluster_id.get().is_none().then_some(settings)
     }
 }
 
@@ -83,10 +85,14 @@ pub(super) async fn plan(membership: &Membership) -> Result<Option<Topology>, Re
 }
 
 fn combine(
-    initial: Topology,
+    mut initial: Topology,
     answers: BTreeMap<NodeId, SettingsResponseV1>,
     partitions: Option<u32>,
 ) -> Result<Topology, String> {
+    for member in &mut initial.members {
+        member.key_fingerprint = answers.get(&member.node).map(|own| own.key_fingerprint.clone()).unwrap_or_default();
+    }
+
     let mut homes = Vec::<(NodeId, HomeSpec)>::new();
     let mut round_trips = RoundTrips::new();
     for (node, SettingsResponseV1 { home, round_trips_ms, .. }) in answers {
@@ -116,7 +122,15 @@ mod tests {
             let answer = |one: &RingNode| {
                 let residency = resident.contains(&one.node.0).then(|| one.region.clone()).into_iter().collect();
                 let home = HomeSpec { residency, ..HomeSpec::of_region(&one.region) };
-                (one.node, SettingsResponseV1 { home, round_trips_ms: BTreeMap::new(), may_create: true })
+                (
+                    one.node,
+                    SettingsResponseV1 {
+                        home,
+                        round_trips_ms: BTreeMap::new(),
+                        may_create: true,
+                        key_fingerprint: String::new(),
+                    },
+                )
             };
             combine(Topology::initial(&nodes, 3), nodes.iter().map(answer).collect(), None)
         };

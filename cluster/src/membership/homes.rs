@@ -78,7 +78,7 @@ fn of_region<'a>(topology: &'a Topology, region: &str) -> Option<&'a HomeSpec> {
     topology.home_in(region).map(|home| &home.spec)
 }
 
-/// Returns the home settings that a node invited to `region` should be configured with.
+/// Returns the home settings that a new node in `region` should be configured with.
 ///
 /// If the region has no home yet, the settings are copied from the first home whose residency (its
 /// list of allowed regions) includes the region. Failing that, they are copied from the first home

@@ -1,4 +1,4 @@
-//! Lists, invites, drains, removes and replaces cluster members.
+//! Lists, drains, removes and replaces cluster members.
 //!
 //! An operation that would leave a Raft group with too few replicas is refused before any replica
 //! is moved. The control group repeats the check, which catches concurrent operations that are safe
@@ -6,17 +6,16 @@
 
 use std::sync::Arc;
 
-use nethical_protocol::api::{Invitation, InviteMember, InviteSpec, MemberList, MemberOperation, MemberView, MoveView};
+use nethical_protocol::api::{MemberList, MemberOperation, MemberView, MoveView};
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::NodeId;
-use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::{Change, Member, MemberState, Topology};
 
 use crate::control::change::submit_change_as;
 use crate::control::messages::ChangeRulesV1;
+use crate::membership::Membership;
 use crate::membership::placements::{self, current, present};
-use crate::membership::{Membership, homes};
 use crate::rules::invalid;
 
 /// Lists all members with their replica counts, and all replica moves that are in progress or still
@@ -54,25 +53,7 @@ fn listed(membership: &Membership, moves: Vec<MoveView>) -> MemberList {
     }
 }
 
-/// Reserves an id for a new node and allows that node to join the cluster.
-pub async fn invite(
-    membership: Arc<Membership>,
-    by: Arc<Caller>,
-    request: InviteMember,
-) -> Result<Invitation, Problem> {
-    let InviteSpec { region, zone } = request.body;
-    let topology = current(&membership).await?;
-    let node = topology.next_node();
-    let invited = Member::new(&RingNode { node, region: region.clone(), zone: zone.clone() }, MemberState::Joining);
-    submit_change_as(&membership.control, &by.credential, ChangeRulesV1::Topology(Change::Admitted(invited))).await?;
-    let members = topology.active().cloned().collect();
-    let allowed = topology.homes.iter().filter(|home| home.spec.allows(&region));
-    let home = homes::for_new_node(&topology, &region);
-    let homes = allowed.map(|home| home.spec.name.clone()).collect();
-    Ok(Invitation { cluster: membership.options.cluster.clone(), node, region, zone, home, homes, members })
-}
-
-fn is_invited(topology: &Topology, node: NodeId) -> bool {
+fn is_joining(topology: &Topology, node: NodeId) -> bool {
     topology.member(node).is_some_and(|member| member.state == MemberState::Joining)
 }
 
@@ -91,8 +72,8 @@ pub async fn order(
     let ordered = match order {
         MemberOperation::Drain => became(MemberState::Draining),
         MemberOperation::Undrain => became(MemberState::Up),
-        // A node that never joined has no data, so its invitation can be cancelled immediately.
-        MemberOperation::Leave if is_invited(&topology, node) => became(MemberState::Left),
+        // A node that never joined has no data, so it can be removed immediately.
+        MemberOperation::Leave if is_joining(&topology, node) => became(MemberState::Left),
         MemberOperation::Leave => became(MemberState::Leaving),
         MemberOperation::Forget => became(MemberState::Lost),
         MemberOperation::Replace { with } => Change::Replaced { node, with },

@@ -161,6 +161,9 @@ message! {
         pub round_trips_ms: BTreeMap<String, u32>,
         /// Whether the member's configuration allows it to create the cluster.
         pub may_create: bool,
+        /// Fingerprint of the member's public key.
+        #[serde(default)]
+        pub key_fingerprint: String,
     }
 
     /// Requests the receiver's topology, so that the sender can check whether it is still a member.

@@ -73,8 +73,8 @@ impl Membership {
             Some(_) => Ok(format!("epoch {}", self.topology.now().epoch)),
             None if !peers.is_empty() && !peers.iter().any(|peer| present.contains(peer)) => {
                 Err("this node has no bootstrap record yet, and no node in [[peers]] accepts its connections. If the \
-                    peers report that this node is not a member, then its invitation has expired or is for another \
-                    cluster. If the peers have left the cluster, list the current members in [[peers]] and set \
+                    peers report that this node is not a member, then it belongs to another cluster, or was removed \
+                    because it did not start within a day of joining. If the peers have left the cluster, list the current members in [[peers]] and set \
                     cluster.joined"
                     .to_owned())
             }

@@ -25,8 +25,8 @@ use crate::rules::topology::TopologyChangeV1;
 
 /// Interval between rebalancing rounds.
 const ROUND: Duration = Duration::from_secs(1);
-/// Time after which an unused invitation to join the cluster expires.
-const INVITED_FOR: Duration = Duration::from_secs(24 * 3_600);
+/// Time after which an admitted node is removed if it has not started.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 /// Initial time limit for a new partition to form a quorum, which normally takes a few seconds.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -35,18 +35,17 @@ fn track<K: Ord + Copy>(since: &mut BTreeMap<K, Duration>, keys: impl Iterator<I
     *since = keys.map(|key| (key, since.get(&key).copied().unwrap_or(now))).collect();
 }
 
-/// The nodes that were invited to the cluster but have not joined yet, each with the monotonic time
-/// at which this process first saw the invitation.
+/// The nodes that were admitted to the cluster but have not started yet, each with the monotonic time
+/// at which this process first saw the admission.
 #[derive(Default)]
-struct Invitations(BTreeMap<NodeId, Duration>);
+struct JoiningNodes(BTreeMap<NodeId, Duration>);
 
-impl Invitations {
-    /// Updates the set of unused invitations from the topology, and returns a node whose invitation
-    /// has expired.
+impl JoiningNodes {
+    /// Updates the set of joining nodes from the topology, and returns one that has timed out.
     fn stale(&mut self, topology: &Topology, now: Duration) -> Option<NodeId> {
         let open = topology.members.iter().filter(|member| member.state == MemberState::Joining);
         track(&mut self.0, open.map(|member| member.node), now);
-        self.0.iter().find(|(_, since)| **since + INVITED_FOR <= now).map(|(node, _)| *node)
+        self.0.iter().find(|(_, since)| **since + JOIN_TIMEOUT <= now).map(|(node, _)| *node)
     }
 }
 
@@ -109,7 +108,7 @@ impl Bootstraps {
 
 /// Runs the reporting and rebalancing loop until the node stops.
 pub async fn run(membership: Arc<Membership>) {
-    let mut invitations = Invitations::default();
+    let mut joining = JoiningNodes::default();
     let mut absences = Absences::default();
     let mut bootstraps = Bootstraps::default();
     let replace_after = Duration::from_secs(membership.options.replace_after_s);
@@ -121,13 +120,14 @@ pub async fn run(membership: Arc<Membership>) {
     loop {
         membership.env.clock.tick(ROUND).await;
         report(&membership).await;
+        report_key(&membership).await;
         let warning = membership.home_warning();
         warning.iter().filter(|_| warning != warned).for_each(|warning| tracing::warn!("{warning}"));
         warned = warning;
         report_region(&membership).await;
         let topology = membership.topology.now();
         let now = membership.env.clock.now();
-        let ended = invitations.stale(&topology, now).map(|node| Change::Became { node, state: MemberState::Left });
+        let ended = joining.stale(&topology, now).map(|node| Change::Became { node, state: MemberState::Left });
         if local_control_leader(&membership.replicas).is_none() || membership.topology.bootstrap_record().is_none() {
             // Track unreachable members only while this node leads the control group. A node that
             // is not the leader may itself be isolated, and would then mistake healthy members for
@@ -191,6 +191,18 @@ async fn report(membership: &Arc<Membership>) {
     }
 }
 
+/// Has this node's key pinned, unless the topology already contains a key for it.
+async fn report_key(membership: &Arc<Membership>) {
+    let options = &membership.options;
+    let pin = Change::KeyPinned { node: options.node, key_fingerprint: options.key_fingerprint.clone() };
+    if membership.topology.is_current()
+        && membership.topology.now().check(&pin) == Ok(true)
+        && let Err(problem) = change(&membership.control, ChangeRulesV1::Topology(pin)).await
+    {
+        tracing::debug!(%problem, "failed to report this node's key; retrying");
+    }
+}
+
 /// Proposes the next topology change, if there is one. If the caller passes a change in `due`, that
 /// change is proposed instead of a rebalancing step.
 async fn step(membership: &Arc<Membership>, due: Option<Change>) {
@@ -242,15 +254,15 @@ mod tests {
     }
 
     #[test]
-    fn an_unused_invitation_expires_after_a_day() {
+    fn a_node_that_never_starts_is_removed_after_a_day() {
         let with = |state| {
             let member = Member::new(&RingNode::in_region(NodeId(4), "a"), state);
             Topology { members: vec![member], ..Topology::default() }
         };
-        let mut invitations = Invitations::default();
+        let mut joining = JoiningNodes::default();
         let open = with(MemberState::Joining);
-        let found = [ROUND, INVITED_FOR, ROUND + INVITED_FOR].map(|now| invitations.stale(&open, now));
+        let found = [ROUND, JOIN_TIMEOUT, ROUND + JOIN_TIMEOUT].map(|now| joining.stale(&open, now));
         assert_eq!(found, [None, None, Some(NodeId(4))]);
-        assert_eq!(invitations.stale(&with(MemberState::Up), INVITED_FOR * 2), None);
+        assert_eq!(joining.stale(&with(MemberState::Up), JOIN_TIMEOUT * 2), None);
     }
 }

@@ -9,10 +9,13 @@ use std::sync::Arc;
 use sha2::{Digest, Sha256};
 
 use nethical_protocol::control::caller::{Caller, Permission, Role, forbidden};
-use nethical_protocol::control::{ADMIN_TOKEN_PREFIX, Credential, CredentialMatch, KEY_PREFIX, Lineage, Proof};
+use nethical_protocol::control::{
+    ADMIN_TOKEN_PREFIX, Credential, CredentialMatch, JOIN_TOKEN_PREFIX, KEY_PREFIX, Lineage, Proof,
+};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{CREDENTIAL_AGENTS_MAX, CREDENTIALS_PER_TENANT_MAX, KEY_OVERLAP_S_MAX, NAME_BYTES_MAX};
+use nethical_protocol::topology::home::check_place_name;
 
 use super::table::{Index, Table, Tombstones};
 use super::{ControlState, EventV1, RevisedEventV1, check_name, invalid};
@@ -24,6 +27,8 @@ pub mod issuers;
 /// Id of a cluster's first admin token, and the name of all keys with the role `root`.
 pub const ADMIN_TOKEN_ID: &str = "admin-token";
 
+/// Maximum number of regions in a join token.
+const JOIN_REGIONS_MAX: usize = 64;
 const SECOND_NS: u64 = 1_000_000_000;
 /// Number of recent cascading revocations whose results are retained, so that the response to the
 /// original or a repeated request can list the revoked credentials.
@@ -189,6 +194,12 @@ impl Credentials {
         }
     }
 
+    /// Returns the credential that matches a join token. It may have expired.
+    pub fn join_token(&self, token: &str) -> Option<&Credential> {
+        let (id, _) = token.strip_prefix(JOIN_TOKEN_PREFIX)?.split_once('_')?;
+        self.get(id).filter(|held| held.role == Role::Join && held.mark == mark_of(token))
+    }
+
     /// Returns the credential with this id.
     pub fn get(&self, id: &str) -> Option<&Credential> {
         self.held.get(id).map(|held| &**held)
@@ -286,6 +297,9 @@ pub(super) fn put(
         return Err(invalid(format!("credential {} was created and has since been revoked", asked.id)));
     }
     check_creator(state, &asked.by)?;
+    if asked.role == Role::Join && ttl_s == 0 {
+        return Err(invalid("a join token must expire; set its lifetime"));
+    }
     if let CredentialMatch::Certificate(name) = &asked.mark
         && let Some(other) = held.proven(&Proof::Certificate(vec![name.clone()]))
         && other.is_valid(now_ns)
@@ -321,6 +335,7 @@ pub(super) fn add_admin_token(state: &ControlState, mark: &CredentialMatch) -> O
         tenant: String::new(),
         agents: Vec::new(),
         groups: Vec::new(),
+        regions: Vec::new(),
         mark: mark.clone(),
         until_ns: 0,
         since_ns: state.now_ns(),
@@ -433,6 +448,12 @@ pub(crate) fn check(known: Option<&ControlState>, asked: &Credential) -> Result<
             asked.name
         )));
     }
+    if asked.role == Role::Join {
+        return check_join_token(asked);
+    }
+    if !asked.regions.is_empty() {
+        return Err(invalid("only a join token can be limited to regions"));
+    }
     check_rights(known, asked.role, &asked.tenant, &asked.agents)?;
     if asked.agents.len() > CREDENTIAL_AGENTS_MAX {
         return Err(invalid(format!("a credential can list at most {CREDENTIAL_AGENTS_MAX} agents or patterns")));
@@ -442,6 +463,17 @@ pub(crate) fn check(known: Option<&ControlState>, asked: &Credential) -> Result<
         check_name("the certificate's name", name)?;
     }
     asked.agents.iter().try_for_each(|agent| check_name("an agent's name", agent))
+}
+
+fn check_join_token(asked: &Credential) -> Result<(), Problem> {
+    let is_certificate = matches!(asked.mark, CredentialMatch::Certificate(_));
+    if is_certificate || !asked.tenant.is_empty() || !asked.agents.is_empty() || !asked.groups.is_empty() {
+        return Err(invalid("a join token cannot have a tenant, agents, groups or a certificate"));
+    }
+    if !(1..=JOIN_REGIONS_MAX).contains(&asked.regions.len()) {
+        return Err(invalid(format!("a join token must list 1 to {JOIN_REGIONS_MAX} regions")));
+    }
+    asked.regions.iter().try_for_each(|region| check_place_name("region", region)).map_err(invalid)
 }
 
 /// Validates a list of approver groups. Fails if there are too many groups, if a name is invalid,
@@ -468,7 +500,7 @@ pub(super) fn check_groups(role: Option<Role>, groups: &[String]) -> Result<(), 
 fn check_rights(known: Option<&ControlState>, role: Role, tenant: &str, agents: &[String]) -> Result<(), Problem> {
     let word = role.as_str();
     match tenant {
-        _ if matches!(role, Role::Root | Role::Public) => {
+        _ if matches!(role, Role::Root | Role::Public | Role::Join) => {
             Err(invalid(format!("the role `{word}` cannot be assigned; choose another role")))
         }
         "" if role.needs_tenant() => Err(invalid(format!("a credential with the role `{word}` needs a tenant"))),

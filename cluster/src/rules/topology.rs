@@ -31,6 +31,7 @@ impl TopologyChangeV1 {
         match &self.change {
             Change::Admitted(member) => format!("node {} admitted in region {}", member.node, member.region),
             Change::Announced { node, .. } => format!("addresses of node {node} updated"),
+            Change::KeyPinned { node, .. } => format!("public key of node {node} pinned"),
             Change::Became { node, state } => format!("state of node {node} set to {}", state.as_str()),
             Change::Placed { group, wanted } => format!("partition {group} assigned to nodes {}", list(wanted)),
             Change::Settled { group, nodes } => format!("partition {group} confirmed on nodes {}", list(nodes)),

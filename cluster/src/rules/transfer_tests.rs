@@ -55,6 +55,7 @@ fn credential(tenant: &str, id: String, ttl_s: u64, replaces: Option<(String, u6
         since_ns: 0,
         by,
         lineage: Default::default(),
+        regions: Vec::new(),
     };
     ControlCommandV1::PutCredential { credential, ttl_s, replaces }
 }

@@ -140,7 +140,7 @@ pub fn differences(record: &BootstrapRecordV1, options: &Options) -> Vec<String>
     }
     if options.joins {
         // Skip the remaining checks for a node that joined later. Its configuration lists the
-        // members at the time of its invitation, which may differ from the initial members.
+        // members at the time of its admission, which may differ from the initial members.
         return found;
     }
     if record.topology.replicas != options.replicas as u32 {

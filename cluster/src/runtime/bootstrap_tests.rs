@@ -34,6 +34,8 @@ fn options(nodes: impl IntoIterator<Item = u64>) -> Options {
         bootstrap: true,
         open_tenants: false,
         admin_token: None,
+        key_fingerprint: String::new(),
+        ca_fingerprint: String::new(),
         proxies: Vec::new(),
         has_http_tls: false,
         copy_bytes_per_s: 0,

@@ -136,7 +136,7 @@ impl MachineStatus {
             (0, _) => Ok("not checked yet".to_owned()),
             (_, left_s) if left_s > 0 => Ok(format!("expires in {}", span(left_s))),
             (_, left_s) => Err(format!(
-                "this node's certificate expired {} ago, so other nodes cannot connect to it; renew it",
+                "the certificate of the cluster's CA expired {} ago, so nodes cannot connect to each other",
                 span(-left_s)
             )),
         }

@@ -21,6 +21,11 @@ pub struct Options {
     pub cluster: String,
     /// Id of this node.
     pub node: NodeId,
+    /// See [`nethical_protocol::topology::Member::key_fingerprint`]. Empty if the transport does not
+    /// pin keys.
+    pub key_fingerprint: String,
+    /// SHA-256 of the public key of the cluster's CA, in hex. It is part of every join token.
+    pub ca_fingerprint: String,
     /// Process id, shown in the status.
     pub pid: u32,
     /// The cluster's nodes at bootstrap, including this node, sorted by id. Nodes that were added
@@ -28,8 +33,8 @@ pub struct Options {
     pub nodes: Vec<RingNode>,
     /// Network addresses of the nodes in `nodes`.
     pub addresses: Vec<(NodeId, Addresses)>,
-    /// Whether this node was invited into an existing cluster. If so, `nodes` lists the members at
-    /// the time of the invitation, which may differ from the initial members.
+    /// Whether this node joined an existing cluster. If so, `nodes` lists the members at
+    /// the time of its admission, which may differ from the initial members.
     pub joins: bool,
     /// Total number of partitions at bootstrap, across all homes. `None` means one partition per
     /// node.

@@ -48,7 +48,7 @@ fn changed_place(options: &Options, topology: &Topology) -> Option<String> {
         let known = known.place();
         format!(
             "this node is configured for {configured}, but joined in {known}; a node cannot change its location, so \
-             invite a new node instead"
+             add a new node instead"
         )
     })
 }

@@ -29,10 +29,12 @@ pub mod partition;
 pub mod rebalance;
 mod servers;
 mod tasks;
+mod token;
 mod wait;
 pub mod watch;
 
 use servers::ServerPool;
+pub use wait::led;
 
 /// The interval between polls while waiting for a change.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -57,15 +59,14 @@ pub enum MemberCommand {
     /// Move a node's data to other nodes and remove the node permanently.
     #[command(
         after_help = "The removed node deletes its data and cryptographic keys, and its process exits with code \
-        3. The node's id is never reused. If the node was invited but has not joined, its invitation is cancelled \
-        immediately.\n\n\
+        3. The node's id is never reused. A node that is still joining is removed immediately.\n\n\
         Exits with 3 if the remaining nodes cannot host all replicas of the cluster's data.\n\n\
         Examples:\n  nethical node leave 4 --dry-run\n  nethical node leave 4 --wait"
     )]
     Leave(OrderArgs),
     /// Decommission a node and move its data to a node that you choose.
     #[command(
-        after_help = "The replacement node must already have joined (see `nethical node invite`). For each partition \
+        after_help = "The replacement node must already have joined (see `nethical node token`). For each partition \
         (shard) on the old node, the replacement gets a replica unless it already has one. If the old node is dead, it \
         remains in the state `leaving` until you run `nethical node forget`.\n\n\
         Exits with 3 if a partition's replicas would end up in fewer regions than before, or if the nodes cannot host \
@@ -87,6 +88,9 @@ pub enum MemberCommand {
         data.\n\n\
         Example:\n  nethical node forget 2 --wait")]
     Forget(OrderArgs),
+    /// Create, list and revoke the tokens with which new nodes join the cluster.
+    #[command(subcommand)]
+    Token(token::TokenCommand),
     /// List each node's background tasks and their restart counts.
     #[command(after_help = "The node at --endpoint asks all other nodes for their background tasks, and reports any \
         nodes that it cannot reach.\n\n\
@@ -142,6 +146,7 @@ pub async fn run(command: MemberCommand, format: Format) -> anyhow::Result<()> {
         MemberCommand::Forget(OrderArgs { member, wait }) => {
             order(&member, "forget", |node, body| ForgetMember { node, body }, wait, format).await
         }
+        MemberCommand::Token(command) => token::run(command, format).await,
         MemberCommand::Tasks(endpoint) => tasks::list(&endpoint, format).await,
         MemberCommand::RestartTask(args) => tasks::restart(&args, format).await,
     }
@@ -154,7 +159,7 @@ async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
     if missing.is_empty() { Ok(()) } else { Err(stop(Exit::Unhealthy, format!("unreachable: {missing}"))) }
 }
 
-/// Lists the members that are unreachable. Skips members that are invited but have not joined, that
+/// Lists the members that are unreachable. Skips members that are still joining, that
 /// have left, or that were removed because their disk was destroyed.
 fn missing(found: &MemberList) -> Vec<String> {
     let takes_part =
@@ -265,7 +270,7 @@ pub async fn until_left(admin: Admin, node: NodeId, wait: Duration) -> anyhow::R
     Ok(describe_change(&found, node, "leave", false, true))
 }
 
-/// Sends a request that changes the membership or invites a node.
+/// Sends a request that changes the membership.
 ///
 /// A 503 response means that the request had no effect, so the request is retried for up to 10
 /// seconds. The retries matter because these requests often follow a node failure, when a leader

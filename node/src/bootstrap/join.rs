@@ -1,115 +1,237 @@
-//! Writes the directory of a node that joins a cluster.
+//! Both sides of the exchange in which a new node joins a cluster.
+//!
+//! The new node generates its private key, and sends the key's fingerprint and its join token to any
+//! member. The member has the node admitted ([`new_nodes`]), and responds with the node's id, the
+//! cluster's keys and the settings that all nodes share. The messages are JSON, and
+//! [`request_join`] carries them over TLS.
+#![allow(clippy::disallowed_methods, reason = "a joining node has no `Env` yet")]
 
-use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context;
+use futures::FutureExt;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
-use nethical_audit::keys::keyring::parse_kek;
+use nethical_audit::keys::Keyring;
+use nethical_cli::output::{Exit, remark, stop};
+use nethical_cluster::membership::Membership;
+use nethical_cluster::membership::new_nodes::{self, JoinRequest};
+use nethical_env::Clock;
+use nethical_env::clock::RealClock;
+use nethical_os::quic::{JoinError, JoinHandler, request_join};
+use nethical_protocol::control::JOIN_TOKEN_PREFIX;
+use nethical_protocol::error::{Class, Code, Problem};
+use nethical_protocol::ids::NodeId;
+use nethical_protocol::topology::{Addresses, Member};
 
-use super::files::{make, replace, take_empty};
-use super::invitation::JoinFile;
-use super::keys::{self, EncryptedKeyring};
-use super::settings;
+use super::files::random;
+use super::settings::{self, Settings};
+use super::{host, keys};
+use crate::certs;
+use crate::config::PeerConfig;
 
-/// Header comment of the generated configuration file.
-const HEAD: &str =
-    "Written by `nethical node join`. The node contacts the peers below to discover the rest of the cluster.";
+/// How long a new node keeps trying to reach the cluster.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
+/// Interval between rounds of attempts.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Writes the node's configuration, certificates and keys into an empty directory. Returns the path
-/// of the configuration file.
+/// The response to a successful join request.
+#[derive(Serialize, Deserialize)]
+struct JoinResponse {
+    node: NodeId,
+    members: Vec<Member>,
+    settings: Settings,
+    /// The cluster's keys in the format of a keyring file, encrypted with [`transfer_key`], in hex.
+    keyring: String,
+}
+
+/// Everything that a node needs to start for the first time.
+pub struct NewNode {
+    /// The node's id, location and addresses.
+    pub own: PeerConfig,
+    /// The node and the members that it contacts first.
+    pub peers: Vec<PeerConfig>,
+    /// The settings that the node inherits.
+    pub settings: Settings,
+    /// The cluster's keys and the node's own key.
+    pub keyring: Keyring,
+}
+
+/// Returns the fingerprint of the cluster's CA, which is the last part of a join token.
 ///
 /// # Errors
-/// Fails with exit code 3 if the directory is not empty.
-pub fn write(dir: &Path, invitation: &JoinFile) -> anyhow::Result<PathBuf> {
-    let config = dir.join("config.toml");
-    let instead = match config.exists() {
-        true => format!("to start the existing node, run: nethical node --config {}", config.display()),
-        false => "choose another directory with --data".to_owned(),
+/// Returns a message, without the token, if the text does not have the format of a join token.
+pub fn ca_fingerprint(token: &str) -> Result<[u8; 32], String> {
+    let parts: Vec<&str> = token.strip_prefix(JOIN_TOKEN_PREFIX).unwrap_or_default().split('_').collect();
+    let fingerprint = match parts[..] {
+        [_id, _secret, fingerprint] => hex::decode(fingerprint).ok().and_then(|bytes| bytes.try_into().ok()),
+        _ => None,
     };
-    let keyring = hex::decode(&invitation.keyring).context(
-        "the invitation's keyring is corrupt; copy the file from \
-        `nethical node invite` again",
-    )?;
-    let sealed = EncryptedKeyring {
-        keyring,
-        kek: parse_kek(&invitation.kek).context(
-            "the invitation's kek (the key that \
-            decrypts the keyring) is corrupt; copy the file from `nethical node invite` again",
-        )?,
+    fingerprint
+        .ok_or_else(|| "this is not a complete join token; create one with `nethical node token create`".to_owned())
+}
+
+fn transfer_key(token: &str) -> [u8; 32] {
+    Sha256::new().chain_update("nethical join keyring\n").chain_update(token).finalize().into()
+}
+
+/// Asks the members at `addresses` (`host:port`) to admit the node `own`, whose id is ignored.
+///
+/// # Errors
+/// Fails with exit code 3 if the cluster refuses the node or the token is for another cluster. Fails
+/// with exit code 1 if no member could admit the node within two minutes.
+pub async fn join(addresses: &[String], token: &str, own: PeerConfig) -> anyhow::Result<NewNode> {
+    let node_key_pem = certs::generate_key()?;
+    let request = JoinRequest {
+        token: token.to_owned(),
+        region: own.region.clone(),
+        zone: own.zone.clone(),
+        key_fingerprint: certs::fingerprint(&node_key_pem)?,
+        peer: own.peer.clone(),
     };
-    let dir = take_empty(dir, &instead)?;
-    make(dir.join("data"))?;
-    keys::write(&dir, &sealed)?;
-    for (name, pem) in [("ca.pem", &invitation.ca), ("cert.pem", &invitation.cert), ("key.pem", &invitation.key)] {
-        replace(&dir.join(name), pem.as_bytes())?;
+    let response = request_until_answered(addresses, &request).await?;
+
+    let sealed = hex::decode(&response.keyring).context("decoding the cluster's keys")?;
+    let cluster_keys =
+        Keyring::decode_encrypted(&transfer_key(token), &sealed).context("decoding the cluster's keys")?;
+    let own = PeerConfig { id: response.node, ..own };
+    let mut peers: Vec<PeerConfig> = response.members.into_iter().filter_map(peer_config).collect();
+    peers.push(own.clone());
+    let settings = settings::joined(response.settings);
+    Ok(NewNode { own, peers, settings, keyring: keys::for_node(&cluster_keys, node_key_pem) })
+}
+
+/// Returns the `[[peers]]` entry of a member, unless one of its addresses is unknown.
+fn peer_config(member: Member) -> Option<PeerConfig> {
+    let Member { node, region, zone, addresses: Addresses { peer, http, quic }, .. } = member;
+    let is_known = !peer.is_empty() && !http.is_empty() && !quic.is_empty();
+    is_known.then_some(PeerConfig { id: node, region, zone, peer, http, quic })
+}
+
+/// The reason why one member did not admit the node.
+enum Failure {
+    /// Asking again will not help.
+    Refused(String),
+    Temporary(String),
+}
+
+async fn request_until_answered(addresses: &[String], request: &JoinRequest) -> anyhow::Result<JoinResponse> {
+    let clock = RealClock::new();
+    let deadline = clock.now() + JOIN_TIMEOUT;
+    let mut reported = Vec::new();
+    loop {
+        let mut reasons = Vec::new();
+        for address in addresses {
+            match request_from(&clock, address, request).await {
+                Ok(response) => return Ok(response),
+                Err(Failure::Refused(why)) => {
+                    return Err(stop(Exit::Refused, format!("cannot join the cluster at {address}: {why}")));
+                }
+                Err(Failure::Temporary(why)) => reasons.push(format!("{address}: {why}")),
+            }
+        }
+
+        let summary = format!("cannot join the cluster yet ({})", reasons.join("; "));
+        if clock.now() >= deadline {
+            anyhow::bail!("{summary}; check that join.address is the UDP peer port of a running node");
+        }
+        if reasons != reported {
+            remark(&format!("warning: {summary}; retrying"));
+            reported = reasons;
+        }
+        clock.sleep(RETRY_INTERVAL).await;
     }
-    settings::write(
-        &dir,
-        HEAD,
-        &invitation.node(),
-        &settings::joined(invitation.settings.clone()),
-        &invitation.members(),
-    )?;
-    Ok(dir.join("config.toml"))
+}
+
+/// Sends the request to each IP address of `address`, until one node admits or refuses it.
+async fn request_from(clock: &dyn Clock, address: &str, request: &JoinRequest) -> Result<JoinResponse, Failure> {
+    let fingerprint = ca_fingerprint(&request.token).map_err(Failure::Refused)?;
+    let body = serde_json::to_vec(request).expect("strings can be encoded");
+    let resolved = tokio::net::lookup_host(address).await.map_err(|error| Failure::Temporary(error.to_string()))?;
+
+    let mut why = "the name has no address".to_owned();
+    for socket in resolved {
+        why = match request_join(clock, socket, fingerprint, &body).await {
+            Ok(bytes) => match serde_json::from_slice::<Result<JoinResponse, Problem>>(&bytes) {
+                Ok(Ok(response)) => return Ok(response),
+                Ok(Err(problem)) if problem.code.class() == Class::Refused => {
+                    return Err(Failure::Refused(problem.detail));
+                }
+                Ok(Err(problem)) => problem.detail,
+                Err(_) => return Err(Failure::Refused("the node runs an incompatible release".to_owned())),
+            },
+            Err(JoinError::Foreign) => {
+                return Err(Failure::Refused("the join token is for another cluster".to_owned()));
+            }
+            Err(JoinError::Unreachable(why)) => why,
+        };
+    }
+    Err(Failure::Temporary(why))
+}
+
+/// Returns the handler with which a member answers join requests. `shared` contains the settings that
+/// new nodes inherit.
+pub fn handler(membership: &Arc<Membership>, shared: Settings) -> JoinHandler {
+    // The transport owns the handler, and `Membership` owns the transport.
+    let membership = Arc::downgrade(membership);
+    Arc::new(move |body| {
+        let membership = membership.upgrade();
+        let shared = shared.clone();
+        async move {
+            let response = match membership {
+                Some(membership) => respond(&membership, shared, &body).await,
+                None => Err(Problem::new(Code::NotReady, "the node is stopping")),
+            };
+            serde_json::to_vec(&response).expect("the response can be encoded")
+        }
+        .boxed()
+    })
+}
+
+async fn respond(membership: &Arc<Membership>, mut settings: Settings, body: &[u8]) -> Result<JoinResponse, Problem> {
+    let request: JoinRequest = serde_json::from_slice(body)
+        .map_err(|_| Problem::new(Code::MalformedRequest, "the join request is malformed"))?;
+    check_reachable(membership, &request.peer)?;
+    let admitted = new_nodes::admit(membership, &request).await?;
+    tracing::info!(node = %admitted.node, region = %request.region, "admitted a new node");
+
+    // With the cluster id, the node rejects other clusters that were started from the same keys.
+    let cluster_id = membership.cluster_id.get().copied();
+    let keyring = Keyring { cluster_id, ..keys::for_node(&membership.keyring, String::new()) };
+    let nonce = random().map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
+    settings.extend(settings::of_home(&admitted.home));
+    Ok(JoinResponse {
+        node: admitted.node,
+        members: admitted.members,
+        settings,
+        keyring: hex::encode(keyring.encode_encrypted(&transfer_key(&request.token), nonce)),
+    })
+}
+
+/// Fails if the new node has a loopback address although this node does not.
+fn check_reachable(membership: &Membership, peer: &str) -> Result<(), Problem> {
+    let is_loopback = |address: &str| host::split(address).is_some_and(|(host, _)| host::is_loopback(host));
+    let options = &membership.options;
+    let is_local = options.addresses.iter().any(|(node, own)| *node == options.node && is_loopback(&own.peer));
+    if is_loopback(peer) && !is_local {
+        let detail = format!("nodes on other hosts cannot reach the address {peer}; set node.host");
+        return Err(Problem::new(Code::InvalidChange, detail));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use nethical_cli::output::{Exit, exit_code};
-    use nethical_protocol::api::Invitation;
-    use nethical_protocol::ids::NodeId;
-    use nethical_protocol::topology::home::HomeSpec;
-    use nethical_protocol::topology::{Addresses, Member, MemberState};
-
     use super::*;
-    use crate::bootstrap::home::ClusterDirectory;
-    use crate::bootstrap::invitation::ports;
-    use crate::bootstrap::plan::Plan;
-    use crate::config::{Layers, PeerConfig};
-
-    fn member(node: &PeerConfig) -> Member {
-        let PeerConfig { peer, http, quic, .. } = node.clone();
-        Member { addresses: Addresses { peer, http, quic }, ..Member::new(&node.ring_node(), MemberState::Up) }
-    }
 
     #[test]
-    fn an_invited_node_gets_a_directory_with_a_valid_configuration() {
-        let dir = tempfile::tempdir().expect("temporary directory");
-        let aliases = vec!["zoo.example.org".into()];
-        let plan = Plan { partitions: Some(24), aliases, ..Plan::sample(&["n1.example.org"], 2) };
-        let initial_members = plan.bootstrap(&dir.path().join("zoo")).expect("bootstrapped").1;
-        let mut home = ClusterDirectory::open(&dir.path().join("zoo")).expect("a whole directory");
-        home.cluster_keys.cosigning_seed = Some([1; 32]);
-        let members: Vec<Member> = initial_members.iter().map(member).collect();
-        // The existing nodes' data residency setting does not allow this region, so the new node
-        // could not start if it inherited that setting.
-        let region = "virginia".to_owned();
-        let zone = "a".to_owned();
-        let mut abroad = HomeSpec::of_region("virginia");
-        abroad.tiers.cold_after_s = 0;
-        let invited =
-            Invitation { node: NodeId(3), region, zone, home: abroad.clone(), members, ..Invitation::default() };
-        let ports = ports(invited.node, "n3.example.org", &invited.members).expect("free ports");
-        let file = JoinFile::new(&home, invited, "n3.example.org".into(), ports).expect("invited");
-        let file = serde_json::from_str(&serde_json::to_string(&file).expect("JSON")).expect("the same");
-
-        let directory = dir.path().join("n3");
-        let config = write(&directory, &file).expect("written");
-        let loaded = Layers { config: Some(config), ..Layers::default() }.load();
-        assert!(loaded.problems.is_empty(), "{:?}", loaded.problems);
-        let config = loaded.config.expect("sound");
-        assert!(config.joined && !config.bootstrap && config.partitions.is_none());
-        assert_eq!((config.node, config.cluster.as_str(), config.replicas), (NodeId(3), "zoo", 3));
-        assert_eq!((config.home(), config.zone.as_str()), (abroad, "a"));
-        assert_eq!(config.admin_token, Some(crate::config::admin_token::hashed(&plan.admin_token)));
-        assert_eq!(config.peers.iter().map(|peer| peer.id.0).collect::<Vec<_>>(), [1, 2, 3]);
-        assert_eq!(config.http_listen.to_string(), "[::]:8000");
-        assert!(config.has_http_tls && home.authority.aliases == plan.aliases, "as the first nodes");
-        let own = keys::read_keyring(&directory).expect("it opens").expect("there");
-        assert!(own.ring_keys == home.cluster_keys.ring_keys && own.cosigning_seed.is_none());
-
-        let error = write(&directory, &file).expect_err("the directory is in use");
-        assert_eq!(exit_code(&error), Exit::Refused as u8);
-        assert!(error.to_string().contains("nethical node --config"), "{error}");
+    fn only_a_complete_join_token_has_a_fingerprint() {
+        let token = format!("nthj_4f1c9a27d0e3_{}_{}", "00".repeat(32), "07".repeat(32));
+        assert_eq!(ca_fingerprint(&token), Ok([7; 32]));
+        for other in [&token[..token.len() - 2], &token.replace("nthj", "nth"), ""] {
+            assert!(ca_fingerprint(other).is_err(), "{other}");
+        }
     }
 }

@@ -15,20 +15,20 @@ use nethical_protocol::topology::home::{HomeSpec, SurvivalGoal};
 use nethical_protocol::topology::presets::{ANYWHERE, Residency};
 use nethical_protocol::topology::{RoundTrips, Topology};
 
-use super::files::{make, new_admin_token, replace, take_empty};
+use super::files::{new_admin_token, replace, take_empty};
 use super::settings::{Settings, of_home, settings};
-use super::{REPLICAS, host, keys, provision};
+use super::{REPLICAS, host, provision};
 use crate::config::{PeerConfig, admin_token};
 
 /// The HTTP, QUIC and peer ports of the first node on a host.
-const PORTS: [u16; 3] = [8000, 9000, 9100];
+pub const PORTS: [u16; 3] = [8000, 9000, 9100];
 /// Maximum number of initial nodes. With more nodes on one host, the QUIC ports would overlap the
 /// peer ports.
 const INITIAL_MEMBERS_MAX: u64 = (PORTS[2] - PORTS[1]) as u64;
 /// Raft timers for a multi-region cluster. They are long enough for the leader's lease to survive
 /// one lost heartbeat with a round-trip time of 330 ms. Lease expiry and one election timeout
 /// together take at most 2.4 s, so failover can finish within 5 s even after one split vote.
-const TIMERS_BETWEEN_REGIONS: [(&str, u64); 3] =
+pub(super) const TIMERS_BETWEEN_REGIONS: [(&str, u64); 3] =
     [("raft.heartbeat_ms", 250), ("raft.election_min_ms", 750), ("raft.election_max_ms", 1_200)];
 /// The value of `--admin-token` that requests a randomly generated token.
 const GENERATED: &str = "generated";
@@ -93,7 +93,7 @@ pub struct Plan {
 }
 
 /// Validates a cluster name, which becomes part of the identifier of every audit log.
-fn name(text: &str) -> Result<String, String> {
+pub fn name(text: &str) -> Result<String, String> {
     let is_fine = |letter: char| letter.is_ascii_alphanumeric() || ['-', '.', '_'].contains(&letter);
     match (1..=64).contains(&text.len()) && text.chars().all(is_fine) {
         true => Ok(text.to_owned()),
@@ -119,12 +119,8 @@ impl Plan {
     /// [`Plan::topology`] rejects the plan.
     pub fn bootstrap(&self, dir: &Path) -> anyhow::Result<(PathBuf, Vec<PeerConfig>)> {
         self.topology()?;
-        let dir = take_empty(dir, "choose a new directory, or use `nethical node invite` to add a node")?;
+        let dir = take_empty(dir, "choose a new directory, or use `nethical node token create` to add a node")?;
         let members = self.members();
-        if !self.aliases.is_empty() {
-            make(dir.join("ca"))?;
-            replace(&dir.join("ca").join(keys::ALIASES), (self.aliases.join("\n") + "\n").as_bytes())?;
-        }
         provision(&dir, HEAD, &self.shared(), &members)?;
         replace(&dir.join(TOKEN), self.admin_token.as_bytes())?;
         Ok((dir, members))
@@ -213,6 +209,9 @@ impl Plan {
             ("listener.admin_token", admin_token::hashed(&self.admin_token)),
             ("tls.http", self.has_http_tls().to_string()),
         ]);
+        if !self.aliases.is_empty() {
+            shared.insert("tls.names".to_owned(), self.aliases.join(","));
+        }
         shared.extend(of_home(&self.home(&self.regions[0])));
         shared.extend(self.partitions.map(|total| ("cluster.partitions".to_owned(), total.to_string())));
         shared.extend(self.backup.as_ref().map(|url| ("backup.url".to_owned(), url.to_string())));
@@ -344,7 +343,7 @@ mod tests {
                 assert!(loaded.problems.is_empty(), "{:?}", loaded.problems);
                 let config = loaded.config.expect("sound");
                 assert!(config.bootstrap && !config.joined && config.replicas == REPLICAS);
-                assert!(config.ca_path.exists() && config.keyring_path.exists());
+                assert!(config.keyring_path.exists());
             }
         }
     }

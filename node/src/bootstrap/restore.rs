@@ -18,7 +18,6 @@ use futures::future::try_join_all;
 
 use nethical_audit::keys::Keyring;
 use nethical_cli::backup::second;
-use nethical_cli::connect::certificates::load_certificates;
 use nethical_cli::connect::local::token_in;
 use nethical_cli::output::{self, Exit, stop};
 use nethical_cli::when::TimeArg;
@@ -36,9 +35,9 @@ use super::files::{make, replace, take_empty};
 use super::home::ClusterDirectory;
 use super::plan::{HEAD, Plan, TOKEN};
 use super::settings::{self, Settings};
-use super::{host, keys, provision_with};
+use super::{host, provision_with};
 use crate::backup::{failure, offline};
-use crate::certs;
+use crate::certs::{self, Ca};
 use crate::config::PeerConfig;
 use crate::config::keys::{HomeStores, parse_home_stores};
 
@@ -61,8 +60,8 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "URL", requires = "cluster", value_parser = StoreLocation::parse,
         conflicts_with_all = ["partitions", "survive", "residency", "admin_token"])]
     pub restore: Option<StoreLocation>,
-    /// Directory that `nethical init` created for the cluster that was backed up. The keys in this
-    /// directory decrypt the backup.
+    /// Directory that `nethical init` created for the cluster that was backed up, or a directory
+    /// with the files keyring, kek and node.toml of one of its nodes. These keys decrypt the backup.
     #[arg(long, value_name = "DIR", requires = "restore")]
     pub cluster: Option<PathBuf>,
     /// Replace the former cluster: use its notification channels, its witnesses, and its stores for
@@ -345,9 +344,7 @@ fn choose_target(
 /// Fails if a member of the former cluster still responds at its peer address.
 async fn check_gone(member: &Member, former: &ClusterDirectory, clock: &Arc<dyn Clock>) -> anyhow::Result<()> {
     let node = member.node;
-    let authority = &former.authority;
-    let authorities = load_certificates(&authority.cert_pem)?;
-    let (cert, key) = certs::issue_node(authority, node.0, &[])?;
+    let identity = Ca::of(&former.cluster_keys).peer_identity(node, &certs::generate_key()?)?;
     // Also use the addresses in the former cluster's configuration files. The backup contains node
     // addresses only if the topology changed after the bootstrap.
     let listed =
@@ -361,9 +358,7 @@ async fn check_gone(member: &Member, former: &ClusterDirectory, clock: &Arc<dyn 
             address is unknown; make sure that it is stopped"
         ));
     }
-    match find_duplicate(clock, node, &addresses, load_certificates(&cert)?, certs::load_key(&key)?, authorities)
-        .await?
-    {
+    match find_duplicate(clock, node, &addresses, identity.chain, identity.key, identity.authorities).await? {
         Some(address) => Err(stop(
             Exit::Refused,
             format!("node {node} of the former cluster is still running at {address}; stop all former nodes first"),
@@ -379,22 +374,19 @@ fn write_directories(
     location: &BackupLocation,
     restored: &Restored,
 ) -> anyhow::Result<()> {
-    let mut authority = former.authority.clone();
-    authority.aliases.extend(plan.aliases.iter().filter(|alias| !former.authority.aliases.contains(alias)).cloned());
-    make(dir.join("ca"))?;
-    replace(&dir.join("ca/ca.pem"), authority.cert_pem.as_bytes())?;
-    replace(&dir.join("ca/ca-key.pem"), authority.key_pem.as_bytes())?;
-    replace(&dir.join("ca").join(keys::ALIASES), authority.aliases.join("\n").as_bytes())?;
     let topology = &restored.record.topology;
     let mut shared: Settings = plan.shared();
     // The plan's new token is never shown, so it must not be registered.
     shared.remove("listener.admin_token");
     shared.extend(former.shared.clone());
+    let former_names = former.shared.get("tls.names").filter(|names| !names.is_empty());
+    let names: Vec<String> = former_names.into_iter().chain(&plan.aliases).cloned().collect();
     let homes: Vec<String> = location.home_urls.iter().map(|(home, url)| format!("{home}={url}")).collect();
     shared.extend(settings::settings([
         ("cluster.replicas", topology.replicas.to_string()),
         ("cluster.restored", hex::encode(restored.record.cluster_id)),
         ("tls.http", plan.has_http_tls().to_string()),
+        ("tls.names", names.join(",")),
         ("backup.url", location.url.clone()),
         ("backup.region", location.region.clone()),
         ("backup.keys_url", location.keys_url.clone().unwrap_or_default()),
@@ -402,7 +394,7 @@ fn write_directories(
     ]));
     let keyring = Keyring { cosigning_seed: None, cluster_id: None, ..former.cluster_keys.clone() };
     let members = plan.members();
-    provision_with(dir, HEAD, &shared, &members, &authority, &keyring)?;
+    provision_with(dir, HEAD, &shared, &members, &keyring)?;
     // Set each node's `home.*` settings to match the restored home in its region. The node would
     // log a warning if they differed.
     for member in &members {

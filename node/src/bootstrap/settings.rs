@@ -8,8 +8,15 @@ use nethical_protocol::topology::home::HomeSpec;
 use nethical_protocol::topology::presets::residency_text;
 
 use super::{files, host};
-use crate::config::PeerConfig;
+use crate::config::file::Setting;
 use crate::config::keys::{KEYS, Kind};
+use crate::config::{Origin, PeerConfig, admin_token};
+
+/// Further settings that a new node does not inherit. The `cluster.*` settings in this list concern
+/// the bootstrap, in which a new node takes no part. `keys.kek_command` prints a key that decrypts only
+/// the existing node's keyring.
+const OWN: [&str; 5] =
+    ["cluster.partitions", "cluster.bootstrap", "cluster.joined", "cluster.restored", "keys.kek_command"];
 
 /// Setting values as strings, keyed by dotted path, such as `node.id`.
 pub type Settings = BTreeMap<String, String>;
@@ -28,6 +35,7 @@ pub fn write(
     members: &[PeerConfig],
 ) -> anyhow::Result<()> {
     let mut all = of_node(node);
+    all.extend(identity(node));
     all.extend(shared.clone());
     files::replace(&dir.join("config.toml"), text(head, &all, members).as_bytes())
 }
@@ -54,19 +62,37 @@ pub fn of_home(home: &HomeSpec) -> Settings {
     all
 }
 
-/// Returns the node-specific settings. File paths are relative to the node directory.
+/// Returns the settings of a node that other nodes inherit, with the admin token replaced by its
+/// digest. Paths are omitted because they may not exist on another host. The `home.*` settings and the
+/// tier ages are omitted because the cluster stores their current values.
+pub fn shared(effective: &[Setting]) -> Settings {
+    let is_own = |setting: &Setting| {
+        let path = setting.key.path;
+        let is_local = ["node.", "home.", "listen.", "join."].iter().any(|section| path.starts_with(section));
+        let is_tier_age = TierSchedule::default().settings().iter().any(|(key, _)| *key == path);
+        let is_default = setting.origin == Origin::built_in() && setting.key.default.is_some();
+        is_local || is_tier_age || is_default || OWN.contains(&path) || setting.key.kind == Kind::Path
+    };
+    let value = |setting: &Setting| match setting.key.kind {
+        Kind::AdminToken => admin_token::hashed(&setting.value),
+        _ => setting.value.clone(),
+    };
+    let shared = effective.iter().filter(|setting| !is_own(setting));
+    shared.map(|setting| (setting.key.path.to_owned(), value(setting))).collect()
+}
+
+/// Returns the settings that identify a node.
+pub fn identity(node: &PeerConfig) -> Settings {
+    settings([("node.id", node.id.to_string()), ("node.region", node.region.clone()), ("node.zone", node.zone.clone())])
+}
+
+/// Returns the paths and listen addresses of a node. Paths are relative to the node directory.
 fn of_node(node: &PeerConfig) -> Settings {
     settings([
-        ("node.id", node.id.to_string()),
-        ("node.region", node.region.clone()),
-        ("node.zone", node.zone.clone()),
         ("node.data_dir", "data".to_owned()),
         ("listen.http", host::listen(&node.http)),
         ("listen.quic", host::listen(&node.quic)),
         ("listen.peer", host::listen(&node.peer)),
-        ("tls.ca", "ca.pem".to_owned()),
-        ("tls.cert", "cert.pem".to_owned()),
-        ("tls.key", "key.pem".to_owned()),
         ("keys.keyring", "keyring".to_owned()),
         ("keys.kek", "kek".to_owned()),
     ])
@@ -74,7 +100,7 @@ fn of_node(node: &PeerConfig) -> Settings {
 
 /// Renders the TOML file: the header comment `head`, then the settings, then one `[[peers]]` entry
 /// per member.
-fn text(head: &str, settings: &Settings, members: &[PeerConfig]) -> String {
+pub fn text(head: &str, settings: &Settings, members: &[PeerConfig]) -> String {
     let mut text = format!("# {head}\n");
     let mut section = "";
     for key in KEYS {

@@ -19,6 +19,7 @@ use nethical_os::disk::RealDisk;
 use nethical_os::objects::StoreLocation;
 
 use crate::backup::{failure, offline};
+use crate::config::provisioned::Provisioning;
 use crate::config::{Layers, NodeConfig, Severity, environment};
 use crate::keyring::EncryptedKeyringFile;
 
@@ -63,14 +64,17 @@ pub enum BackupCommand {
 #[derive(Debug, Args)]
 pub struct NodeFile {
     /// Configuration file of a node. The command uses that node's backup settings and encryption
-    /// keys.
+    /// keys. Omit it for a node that is configured by environment variables, and set the same variables.
     #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    config: Option<PathBuf>,
 }
 
 impl NodeFile {
     fn load(self) -> anyhow::Result<NodeConfig> {
-        let loaded = Layers { config: Some(self.config), environment: environment(), ..Layers::default() }.load();
+        let loaded = Layers { config: self.config.clone(), environment: environment(), ..Layers::default() }.load();
+        if self.config.is_none() && loaded.provisioning == Provisioning::Pending {
+            return Err(stop(Exit::Usage, "specify a node with --config or with NETHICAL_NODE_DATA_DIR"));
+        }
         let errors = loaded.problems.iter().filter(|problem| problem.severity > Severity::Warning);
         let errors: Vec<String> = errors.map(ToString::to_string).collect();
         loaded.config.ok_or_else(|| stop(Exit::Usage, errors.join("\n")))

@@ -28,7 +28,7 @@ const REMOVED_PRINTED_MAX: usize = 20;
 #[derive(Debug, Args)]
 #[command(after_help = "Creates a certificate authority, the cluster keys and one directory per node: DIR/node-1, \
     DIR/node-2 and so on. Copy each node directory to its host and start the node there. Keep DIR, because \
-    `nethical node invite` needs it to add nodes.\n\n\
+    its keys are needed to restore a backup.\n\n\
     You can start with a single node. Each partition (shard of the data) is stored on three nodes once the cluster has \
     three nodes.\n\n\
     Hosts, regions and zones are assigned to nodes round-robin. To spread each region's nodes across the zones, each \
@@ -277,7 +277,7 @@ fn print(report: &Report) -> anyhow::Result<()> {
          nethical node --config DIRECTORY/config.toml\n\
          Then check the status of the cluster:\n  \
          export NETHICAL_ENDPOINT={endpoint} NETHICAL_TOKEN=$(cat {})\n  nethical status\n\
-         Keep {} in a safe place. `nethical node invite` needs it to add nodes.",
+         Keep {} in a safe place. Its keys are needed to restore a backup.",
         report.admin_token.display(),
         report.dir.display()
     ))?;

@@ -7,24 +7,26 @@
 use std::path::PathBuf;
 
 use anyhow::Context;
-use clap::{Args, Subcommand};
+use clap::Args;
 use rustix::process::{Signal, set_parent_process_death_signal};
 
 use nethical_cli::member::MemberCommand;
 use nethical_cli::output::{Exit, Format, remark, stop, warn_if_unoptimised};
 
 use super::block_on;
+use crate::bootstrap::{first_start, host, settings};
 use crate::config::check::open_listener;
+use crate::config::provisioned::Provisioning;
 use crate::config::{Layers, Severity, environment};
-
-pub mod invite;
-pub mod join;
-pub mod renew;
 
 const AFTER_HELP: &str = "Without a subcommand, runs a node until it receives SIGINT or SIGTERM.\n\n\
     Settings are read from these sources, in increasing order of precedence: built-in defaults, --config, \
     --env-file, NETHICAL_* environment variables, and flags.\n\n\
-    Examples:\n  nethical node --config /etc/nethical/node.toml\n  \
+    Without the files from `nethical init`, a node needs a region and a data directory. At its first start, it joins \
+    the cluster at NETHICAL_JOIN_ADDRESS with NETHICAL_JOIN_TOKEN (see `nethical node token create`). If these are not \
+    set, it creates a new cluster with the admin token in NETHICAL_LISTENER_ADMIN_TOKEN.\n\n\
+    Examples:\n  nethical node --region eu-west-1 --data /var/lib/nethical\n  \
+    nethical node --config /etc/nethical/node.toml\n  \
     nethical node --config node.toml --env-file config/eu-west-1.env\n  \
     nethical node --config node.toml --log-level debug --set raft.heartbeat_ms=100";
 
@@ -33,22 +35,9 @@ const AFTER_HELP: &str = "Without a subcommand, runs a node until it receives SI
 #[command(args_conflicts_with_subcommands = true, after_help = AFTER_HELP)]
 pub struct NodeCommandArgs {
     #[command(subcommand)]
-    pub command: Option<NodeCommand>,
+    pub command: Option<MemberCommand>,
     #[command(flatten)]
     pub run: NodeArgs,
-}
-
-/// Change the membership of a cluster.
-#[derive(Debug, Subcommand)]
-pub enum NodeCommand {
-    #[command(flatten)]
-    Member(MemberCommand),
-    /// Write an invitation file that lets a new node join the cluster.
-    Invite(invite::InviteArgs),
-    /// Set up a new node from an invitation file, and run the node.
-    Join(join::JoinArgs),
-    /// Issue new TLS certificates for the cluster's nodes.
-    RenewCertificate(renew::RenewArgs),
 }
 
 /// The options for running a node.
@@ -149,16 +138,8 @@ impl NodeArgs {
 pub fn run(args: NodeCommandArgs, format: Format) -> anyhow::Result<()> {
     match args.command {
         None => run_node(args.run),
-        Some(NodeCommand::Join(args)) => join::prepare(&args)?.map_or(Ok(()), run_joined),
-        Some(NodeCommand::Invite(args)) => block_on(invite::run(args, format)),
-        Some(NodeCommand::RenewCertificate(args)) => renew::run(&args, format),
-        Some(NodeCommand::Member(command)) => nethical_cli::run_member(command, format),
+        Some(command) => nethical_cli::run_member(command, format),
     }
-}
-
-/// Runs a node from the configuration file that `nethical node join` has just written.
-fn run_joined(config: PathBuf) -> anyhow::Result<()> {
-    run_node(NodeArgs { config: Some(config), ..NodeArgs::default() })
 }
 
 /// Runs a node and blocks until it stops.
@@ -174,21 +155,29 @@ fn run_node(args: NodeArgs) -> anyhow::Result<()> {
     if let Some(list) = &args.watch_hooks {
         nethical_cli::govern::hook::watch(list.clone()).context("starting to monitor the installed agent hooks")?;
     }
-    let loaded = args.layers().load();
+    let mut loaded = args.layers().load();
+    if let (Provisioning::Pending, Some(config)) = (loaded.provisioning, &loaded.config) {
+        block_on(first_start::provision(config, settings::shared(&loaded.effective)))?;
+        loaded = args.layers().load();
+    }
     for problem in &loaded.problems {
         let word = if problem.severity == Severity::Warning { "warning" } else { "error" };
         remark(&format!("{word}: {problem}"));
     }
-    match (loaded.worst(), loaded.config) {
-        (Some(Severity::Refusal), _) => {
-            Err(stop(Exit::Refused, "cannot start the node: the configuration fails a data residency check"))
-        }
-        (_, Some(config)) => match open_listener(&config) {
-            Some((_, message)) => Err(stop(Exit::Refused, format!("cannot start the node: {message}"))),
-            None => crate::run::run_node(config),
-        },
-        (_, None) => {
-            Err(stop(Exit::Usage, "cannot start the node: fix the configuration (see `nethical config check FILE`)"))
-        }
+    if loaded.worst() == Some(Severity::Refusal) {
+        return Err(stop(Exit::Refused, "cannot start the node: the configuration fails a data residency check"));
     }
+    let Some(mut config) = loaded.config else {
+        return Err(stop(Exit::Usage, "cannot start the node: fix the configuration (see `nethical node --help`)"));
+    };
+    if let Some((_, message)) = open_listener(&config) {
+        return Err(stop(Exit::Refused, format!("cannot start the node: {message}")));
+    }
+
+    // The stored addresses are those of the first start, and a container may have new ones each time.
+    if loaded.provisioning == Provisioning::Done || config.host.is_some() {
+        let own = host::advertised(&config)?;
+        config.peers.iter_mut().filter(|peer| peer.id == own.id).for_each(|peer| *peer = own.clone());
+    }
+    crate::run::run_node(config, settings::shared(&loaded.effective))
 }

@@ -61,7 +61,8 @@ fn unknown_preset(residency: &Setting) -> Option<ConfigProblem> {
     Some(ConfigProblem::at(Severity::Warning, &residency.origin, message))
 }
 
-fn members(raw: &[RawPeer], problems: &mut Vec<ConfigProblem>) -> Vec<PeerConfig> {
+/// Validates the `[[peers]]` entries, and returns the valid ones sorted by id.
+pub fn members(raw: &[RawPeer], problems: &mut Vec<ConfigProblem>) -> Vec<PeerConfig> {
     let mut seen = BTreeSet::new();
     let mut peers: Vec<PeerConfig> = raw.iter().filter_map(|peer| member(peer, &mut seen, problems)).collect();
     peers.sort_by_key(|peer| peer.id);
@@ -215,7 +216,9 @@ pub fn open_listener(config: &NodeConfig) -> Option<(&'static str, String)> {
     let advice = "set listener.admin_token ($NETHICAL_LISTENER_ADMIN_TOKEN), or listen on 127.0.0.1";
     let message =
         format!("{path} is {address}, which other machines can reach, but the cluster has no admin token: {advice}");
-    config.admin_token.is_none().then_some((path, message))
+    // A joining node inherits the digest of the admin token.
+    let will_inherit = config.join_token.is_some() && !config.joined;
+    (config.admin_token.is_none() && !will_inherit).then_some((path, message))
 }
 
 /// Returns the value of a setting as a string. A missing or invalid value is replaced with a

@@ -24,6 +24,7 @@ use nethical_protocol::topology::home::{HomeSpec, SurvivalGoal, check_place_name
 use nethical_protocol::topology::presets::Residency;
 
 use super::{LogFormat, PeerConfig, admin_token};
+use crate::bootstrap::{host, join, plan};
 use Kind::{
     ActionKinds, Flag, Id, Integer, Listen, Networks, Objects, ObjectsByHome, Path, Region, Regions, Text, Url,
     Witnesses, Word, Zone,
@@ -34,6 +35,16 @@ use Kind::{
 pub enum Kind {
     /// A non-empty string of at most 256 bytes.
     Text,
+    /// Name of a cluster.
+    ClusterName,
+    /// A host name or IP address.
+    Host,
+    /// A comma-separated list of host names and IP addresses.
+    Hosts,
+    /// A non-empty, comma-separated list of `HOST` or `HOST:PORT`.
+    Addresses,
+    /// A join token.
+    JoinToken,
     /// A secret that is too long to guess.
     Token,
     /// A [`Kind::Token`] or its digest.
@@ -124,7 +135,7 @@ macro_rules! declare_settings {
         pub struct NodeConfig {
             $(#[doc = $meaning] pub $field: $type,)+
             /// The members of the cluster, including this node, sorted by id. For a node that
-            /// joined an existing cluster, this is the membership at the time of its invitation.
+            /// joined an existing cluster, this is the membership at the time of its admission.
             /// Otherwise, it is the cluster's initial membership.
             pub peers: Vec<PeerConfig>,
         }
@@ -140,7 +151,7 @@ macro_rules! declare_settings {
 }
 
 declare_settings! {
-    cluster: String = "cluster.name", Text, REQUIRED,
+    cluster: String = "cluster.name", Kind::ClusterName, REQUIRED,
         "Name of the cluster, which is part of the identifier of every audit log. It cannot be changed.";
     partitions: Option<u32> = "cluster.partitions", Integer(1, 1024), OPTIONAL,
         "Number of partitions in a new cluster. Each partition serves a share of the agents. Defaults to one per node.";
@@ -152,7 +163,7 @@ declare_settings! {
     bootstrap: bool = "cluster.bootstrap", Flag, default("false"),
         "Whether the nodes listed under `[[peers]]` may form a new cluster when their data directories are empty.";
     joined: bool = "cluster.joined", Flag, default("false"),
-        "Whether this node was invited to join an existing cluster. Set by `nethical node join`.";
+        "Whether this node has joined an existing cluster. It is set automatically.";
     restored: Option<[u8; 32]> = "cluster.restored", Id, OPTIONAL,
         "Id of a cluster created by `nethical init --restore`. Its nodes load their initial state from the backup.";
     clock_jump_max_s: u64 = "cluster.clock_jump_max_s", Integer(0, 1 << 32), default("1209600"),
@@ -177,14 +188,22 @@ declare_settings! {
         "Region of this node. It cannot be changed.";
     zone: String = "node.zone", Zone, default(""),
         "Availability zone of this node, or empty if unknown. It cannot be changed.";
+    host: Option<String> = "node.host", Kind::Host, OPTIONAL,
+        "Host name or IP address at which other nodes and clients reach this node. Defaults to its entry in \
+        `[[peers]]`, or to this machine's IP address.";
     data_dir: PathBuf = "node.data_dir", Path, REQUIRED,
         "Directory for the write-ahead log, snapshots and audit log files.";
     ballast_bytes: u64 = "node.ballast_bytes", Integer(0, 1 << 40), default("67108864"),
         "Size of the ballast file in bytes, or 0 for no file. The file reserves space that the node releases when its \
         disk is full. A disk counts as nearly full when its free space is below four times this size. A partition \
         stops making decisions while a majority of its nodes have nearly full disks.";
-    undrain_on_start: bool = "node.undrain_on_start", Flag, default("false"),
-        "Whether this node returns to service every time it starts, undoing an earlier `nethical node drain`.";
+    drain_on_stop_s: u64 = "node.drain_on_stop_s", Integer(0, 3600), default("0"),
+        "Maximum number of seconds for which a stopping node transfers its leadership to other nodes. Unless this is \
+        0, the node also undrains itself at every start.";
+    join_addresses: JoinAddresses = "join.address", Kind::Addresses, OPTIONAL,
+        "Comma-separated peer addresses of existing members, as HOST or HOST:PORT. Used only at the first start.";
+    join_token: Option<String> = "join.token", Kind::JoinToken, SECRET,
+        "Token from `nethical node token create`. Used only at the first start.";
     http_listen: SocketAddr = "listen.http", Listen, default("127.0.0.1:8000"),
         "Address on which this node accepts HTTP clients.";
     quic_listen: SocketAddr = "listen.quic", Listen, default("127.0.0.1:9000"),
@@ -223,20 +242,18 @@ declare_settings! {
     private_networks: Vec<Network> = "notifications.private_networks", Networks, default(""),
         "Comma-separated private addresses or CIDR ranges that webhooks and other notifications may be sent to, such \
         as 10.0.0.7 or 10.0.0.0/8.";
-    ca_path: PathBuf = "tls.ca", Path, REQUIRED,
-        "PEM file with the certificate of the cluster's certificate authority (CA).";
-    cert_path: PathBuf = "tls.cert", Path, REQUIRED,
-        "PEM file with this node's certificate.";
-    key_path: PathBuf = "tls.key", Path, REQUIRED,
-        "PEM file with this node's private key.";
+    tls_names: Vec<String> = "tls.names", Kind::Hosts, default(""),
+        "Comma-separated extra host names for the listeners' certificate, such as the name of a load balancer.";
+    certificate_lifetime_s: u64 = "tls.lifetime_s", Integer(30, 31_536_000), default("7776000"),
+        "Lifetime of the listeners' certificate in seconds. The node renews it after a third of this time.";
     has_http_tls: bool = "tls.http", Flag, default("false"),
         "Whether the HTTP listener requires TLS 1.3 instead of serving plaintext.";
     http_cert_path: Option<PathBuf> = "tls.http_cert", Path, OPTIONAL,
-        "PEM file with a separate certificate for the HTTP listener. Defaults to tls.cert.";
+        "PEM file with a separate certificate for the HTTP listener. Defaults to one from the cluster's CA.";
     http_key_path: Option<PathBuf> = "tls.http_key", Path, OPTIONAL,
         "PEM file with the private key for tls.http_cert.";
     client_ca_path: Option<PathBuf> = "tls.client_ca", Path, OPTIONAL,
-        "Optional PEM file with a CA that is trusted for client certificates, in addition to tls.ca.";
+        "Optional PEM file with the CAs that are trusted for client certificates.";
     keyring_path: PathBuf = "keys.keyring", Path, REQUIRED,
         "Path of the keyring, an encrypted file with the keys that protect all other encryption keys. The node must be \
         able to write to it. Back it up separately from the data.";
@@ -366,6 +383,8 @@ macro_rules! parsers {
 parsers! {
     text;
     bool, u16, u32, u64, usize, String, PathBuf, SocketAddr, NodeId, Residency => text.parse().ok();
+    Vec<String> => host::parse_list(text).ok();
+    JoinAddresses => host::parse_addresses(text).ok().map(JoinAddresses);
     Vec<Network> => Network::parse_list(text).ok();
     Vec<Witness> => Witness::parse_list(text).ok();
     [u8; 32] => parse_id(text);
@@ -393,6 +412,10 @@ fn parse_action_kinds(text: &str) -> Result<Vec<ActionKind>, String> {
     };
     text.split(',').map(str::trim).map(|word| ActionKind::from_word(word).ok_or_else(|| unknown(word))).collect()
 }
+
+/// The addresses in `join.address`, each as `host:port`.
+#[derive(Debug, Clone)]
+pub struct JoinAddresses(pub Vec<String>);
 
 /// Object stores keyed by home name.
 pub type HomeStores = BTreeMap<String, StoreLocation>;
@@ -431,6 +454,12 @@ pub fn fault(kind: Kind, value: &str) -> Option<String> {
         Text | Path if value.trim().is_empty() => Some("must not be empty".to_owned()),
         Text if value.len() > 256 => Some("must be at most 256 bytes long".to_owned()),
         Text | Path => None,
+        Kind::ClusterName => plan::name(value).err(),
+        Kind::Host => host::parse(value).err(),
+        Kind::Hosts => host::parse_list(value).err(),
+        Kind::Addresses if value.trim().is_empty() => Some("must not be empty".to_owned()),
+        Kind::Addresses => host::parse_addresses(value).err(),
+        Kind::JoinToken => join::ca_fingerprint(value).err(),
         Kind::Token => admin_token::check_token(value).err(),
         Kind::AdminToken => admin_token::check(value).err(),
         Listen => value

@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 
 use super::file::{self, Content, RawPeer, Setting};
 use super::keys::{self, KEYS, Kind};
-use super::{ConfigProblem, NodeConfig, Origin, Severity, check};
+use super::provisioned::{self, Provisioning};
+use super::{ConfigProblem, NodeConfig, Origin, PeerConfig, Severity, check};
 
 /// The sources of the configuration layers. The caller provides `environment`, so that tests can
 /// substitute their own variables.
@@ -36,9 +37,16 @@ pub struct Loaded {
     pub problems: Vec<ConfigProblem>,
     /// The validated configuration, or `None` if any problem is more severe than a warning.
     pub config: Option<NodeConfig>,
+    /// Where the node's identity comes from.
+    pub provisioning: Provisioning,
 }
 
 impl Loaded {
+    /// Returns the valid `[[peers]]` entries, even if other settings are missing or invalid.
+    pub fn listed_peers(&self) -> Vec<PeerConfig> {
+        check::members(&self.peers, &mut Vec::new())
+    }
+
     /// Returns the highest severity of any problem, or `None` if there are no problems.
     pub fn worst(&self) -> Option<Severity> {
         self.problems.iter().map(|problem| problem.severity).max()
@@ -49,7 +57,9 @@ impl Layers {
     /// Reads, merges and validates all layers. Collects every problem instead of stopping at the
     /// first.
     pub fn load(&self) -> Loaded {
-        let Content { settings, peers, mut problems } = self.read();
+        let mut content = self.read();
+        let provisioning = provisioned::add_layer(&mut content, read_file);
+        let Content { settings, peers, mut problems } = content;
         for setting in &settings {
             let severity = match setting.key.kind {
                 Kind::Regions => Severity::Refusal,
@@ -60,7 +70,7 @@ impl Layers {
         let effective = merge(settings);
         let config = check::build(&effective, &peers, &mut problems);
         let blocked = problems.iter().any(|problem| problem.severity > Severity::Warning);
-        Loaded { effective, peers, problems, config: config.filter(|_| !blocked) }
+        Loaded { effective, peers, problems, config: config.filter(|_| !blocked), provisioning }
     }
 
     /// Validates a single env file. Required settings that the file omits are not reported.
@@ -76,11 +86,7 @@ impl Layers {
     }
 
     fn read(&self) -> Content {
-        let mut content = Content::default();
-        if let Some((path, text)) = self.config.as_deref().and_then(|path| text_of(path, &mut content.problems)) {
-            content = file::read(&path, &text);
-            anchor_paths(&mut content.settings, Path::new(&path));
-        }
+        let mut content = self.config.as_deref().map(read_file).unwrap_or_default();
         if let Some((path, text)) = self.env_file.as_deref().and_then(|path| text_of(path, &mut content.problems)) {
             content.add_env_file(&path, &text);
         }
@@ -102,6 +108,16 @@ impl Layers {
 
 /// Prefix of the message that reports an unreadable file.
 pub const UNREAD: &str = "cannot be read";
+
+/// Reads a TOML file.
+fn read_file(path: &Path) -> Content {
+    let mut content = Content::default();
+    if let Some((name, text)) = text_of(path, &mut content.problems) {
+        content = file::read(&name, &text);
+        anchor_paths(&mut content.settings, path);
+    }
+    content
+}
 
 fn text_of(path: &Path, problems: &mut Vec<ConfigProblem>) -> Option<(String, String)> {
     let name = path.display().to_string();
@@ -165,9 +181,7 @@ id = 1
 region = "eu-west-1"
 data_dir = "data"
 [tls]
-ca = "ca.pem"
-cert = "/abs/cert.pem"
-key = "key.pem"
+client_ca = "/abs/clients.pem"
 [keys]
 keyring = "keyring"
 kek = "kek"
@@ -206,7 +220,7 @@ quic = "c:9000"
         let config = loaded.config.expect("no problems");
         assert_eq!((config.log_level.as_str(), config.heartbeat_ms), ("debug", 100));
         assert_eq!(config.data_dir, dir.path().join("data"));
-        assert_eq!(config.cert_path, PathBuf::from("/abs/cert.pem"));
+        assert_eq!(config.client_ca_path, Some(PathBuf::from("/abs/clients.pem")));
         assert_eq!(config.peers.iter().map(|peer| peer.id.0).collect::<Vec<_>>(), [1, 2, 3]);
         assert_eq!((config.peers[1].ring_node().place(), config.partitions), ("virginia/a".to_owned(), None));
         let level = loaded.effective.iter().find(|setting| setting.key.path == "log.level").expect("set");

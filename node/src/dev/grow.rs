@@ -5,22 +5,22 @@ use std::time::Duration;
 use nethical_cli::connect::http::Admin;
 use nethical_cli::member;
 use nethical_cli::output::{Exit, stop};
-use nethical_protocol::api::{DryRun, InviteMember, InviteSpec, ListMembers, MemberList, RemoveMember};
+use nethical_protocol::api::{CreateKey, DryRun, KeySpec, ListMembers, MemberList, RemoveMember};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::MemberState;
 
 use super::control_socket::Done;
-use super::{DevCluster, NodePlace, directory};
-use crate::bootstrap::home::ClusterDirectory;
-use crate::bootstrap::invitation::{JoinFile, Ports};
-use crate::bootstrap::{host, join};
+use super::{DevCluster, directory, provision};
+use crate::bootstrap::{files, join, keys, settings};
 
 /// Timeout for requesting the member list from one node. It is needed because that node may be
 /// unresponsive.
 const LIST_WAIT: Duration = Duration::from_secs(3);
+/// Lifetime of the join token for one new node, in seconds.
+const JOIN_TOKEN_TTL_S: u64 = 120;
 
 impl DevCluster {
-    /// Invites a new node, creates its directory and starts it, without waiting for it to become
+    /// Joins a new node to the cluster, creates its directory and starts it, without waiting for it to become
     /// ready.
     ///
     /// Like [`DevCluster::start`], this must be called from the program's main thread.
@@ -28,19 +28,21 @@ impl DevCluster {
         let (admin, found) = self.server(None).await?;
         let next = found.members.iter().map(|view| view.member.node.0).max().unwrap_or(0) + 1;
         let region = region.unwrap_or_else(|| self.options.region_of(next));
-        // Check the ports before inviting the node, because an invitation uses up a node id
-        // permanently.
+        // Check the ports first, because joining uses up a node id permanently.
         let planned = self.options.place(next, region.clone())?;
         directory::refuse_busy_ports(std::slice::from_ref(&planned))?;
-        let invited = member::send(&admin, InviteMember { body: InviteSpec { region, zone: planned.zone } }).await?;
-        let place = self.options.place(invited.node.0, invited.region.clone())?;
-        let file = JoinFile::new(
-            &ClusterDirectory::open(self.directory.dir())?,
-            invited,
-            "127.0.0.1".to_owned(),
-            ports(&place),
-        )?;
-        join::write(&place.dir, &file)?;
+        let body = KeySpec::join_token(vec![region.clone()], JOIN_TOKEN_TTL_S);
+        let token = admin.call(CreateKey { body }).await?.key.unwrap_or_default();
+        let addresses: Vec<String> = self.places().map(|place| place.peer.clone()).collect();
+        let mut new = join::join(&addresses, &token, planned.member()).await?;
+
+        // Another node may have taken the expected id, and the ports depend on the id.
+        let place = self.options.place(new.own.id.0, region)?;
+        new.peers.retain(|peer| peer.id != new.own.id);
+        new.peers.push(place.member());
+        files::make(place.dir.join("data"))?;
+        keys::write(&place.dir, &new.keyring)?;
+        settings::write(&place.dir, provision::HEAD, &place.member(), &new.settings, &new.peers)?;
         self.shape.joined.insert(place.id, place.region.clone());
         self.shape.save(self.directory.dir())?;
         self.add(place.clone())?;
@@ -92,9 +94,4 @@ impl DevCluster {
 
 fn state_of(found: &MemberList, node: u64) -> Option<MemberState> {
     found.members.iter().find(|view| view.member.node == NodeId(node)).map(|view| view.member.state)
-}
-
-fn ports(place: &NodePlace) -> Ports {
-    let port = |address: &str| host::split(address).map_or(0, |(_, port)| port);
-    Ports { http: port(&place.http), quic: port(&place.quic), peer: port(&place.peer) }
 }

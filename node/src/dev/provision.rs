@@ -28,7 +28,7 @@ pub const CLUSTER: &str = "nethical-dev";
 /// smaller than the production default, but has room for two write-ahead log segments.
 const BALLAST_BYTES: u64 = 32 * 1024 * 1024;
 /// Header comment of the generated configuration files.
-const HEAD: &str = "Written by `nethical dev` at each start; edits are lost.";
+pub(super) const HEAD: &str = "Written by `nethical dev` at each start; edits are lost.";
 /// Name of the file that stores the [`Shape`].
 const FILE: &str = "dev.json";
 
@@ -175,12 +175,12 @@ mod tests {
             let config = loaded.config.expect("sound");
             assert_eq!((config.node.0, config.replicas, config.partitions), (place.id, 3, Some(12)));
             assert_eq!(config.developer_token, directory.token().ok());
-            for path in [&config.ca_path, &config.cert_path, &config.key_path] {
-                assert!(path.exists(), "{}", path.display());
-            }
             assert_eq!((&config.keyring_path, &config.kek_path), (&node.join("keyring"), &Some(node.join("kek"))));
             let keyring = read_keyring(&node).expect("it opens").expect("there");
-            assert!(keyring == before && keyring.cosigning_seed.is_none(), "all share the keys, and none has a seed");
+            assert!(
+                keyring.ring_keys == before.ring_keys && keyring.cosigning_seed.is_none(),
+                "all share the keys, and none has a seed"
+            );
         }
     }
 

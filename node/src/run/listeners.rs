@@ -12,12 +12,12 @@ use nethical_cluster::admission::fairness;
 use nethical_cluster::api::Service;
 use nethical_cluster::start::handles::NodeHandles;
 use nethical_env::Scope;
-use nethical_os::quic::QuicPeerTransport;
 use nethical_os::socket::bind_tcp;
 use nethical_protocol::network::Network;
 
+use crate::certs::Ca;
 use crate::config::NodeConfig;
-use crate::renewal;
+use crate::renewal::{self, ListenerTls, TlsEndpoints};
 use crate::server::admission::bans::Bans;
 use crate::server::admission::{Admission, Settings};
 use crate::server::http::routes;
@@ -34,11 +34,10 @@ pub type ListenerTask = tokio::task::JoinHandle<()>;
 
 /// What the listeners need to present the node's certificates and to renew them.
 pub struct Certificates {
-    /// The contents of the certificate files when the node started.
-    pub files: renewal::Files,
-    /// The transport between nodes, whose certificate is renewed together with those of the
-    /// listeners.
-    pub transport: Arc<QuicPeerTransport>,
+    /// The cluster's CA.
+    pub ca: Ca,
+    /// The configurations with which the listeners start.
+    pub tls: ListenerTls,
 }
 
 /// Creates the ban list that the listeners enforce. Configured proxies are never banned. In a
@@ -98,7 +97,7 @@ pub async fn open(
     handles: &NodeHandles,
     stop: Stop,
     bans: &Arc<Bans>,
-    Certificates { files, transport }: Certificates,
+    Certificates { ca, tls: first }: Certificates,
 ) -> anyhow::Result<Vec<ListenerTask>> {
     let supervisor = Arc::new(TaskSupervisor(handles.supervision.clone()));
     let service: Arc<dyn Service> = Arc::new(handles.service(|handlers| supervisor.register(handlers)));
@@ -110,8 +109,8 @@ pub async fn open(
     };
     let cookies = http::Cookies::of(&handles.keyring.id);
     let http = http::HttpServer::new(service.clone(), admission.clone(), cookies, options);
-    let endpoint = quic::bind(config.quic_listen, &files.quic()?)?;
-    let tls = if config.has_http_tls { Some(watch::channel(renewal::http_tls(&files)?)) } else { None };
+    let endpoint = quic::bind(config.quic_listen, first.quic.clone())?;
+    let tls = config.has_http_tls.then(|| watch::channel(first.http.clone()));
     let (tls, shown_tls) = tls.unzip();
     let listening = listen::Options {
         tls: shown_tls,
@@ -129,10 +128,8 @@ pub async fn open(
             listen::serve(listener, routes::router(&http, routes::is_monitoring), options, scope.clone(), stop.clone());
         listeners.push(scope.spawn(serving));
     }
-    let shown = renewal::TlsEndpoints { transport, quic: endpoint.clone(), http: tls };
-    let machine = handles.machine.clone();
-    let note = move |ends_s| machine.record_certificate_expiry(ends_s);
-    scope.spawn(renewal::watch_files(config.clone(), files, shown, note));
+    let endpoints = TlsEndpoints { quic: endpoint.clone(), http: tls };
+    scope.spawn(renewal::run(config.clone(), ca, first, endpoints));
     listeners.push(scope.spawn(quic::serve(endpoint, service, admission, scope.clone(), stop)));
     Ok(listeners)
 }

@@ -115,8 +115,7 @@ impl Client {
 
 /// Binds the QUIC endpoint. If the port is 0, a free port is chosen, and the endpoint's
 /// `local_addr` reports it.
-pub fn bind(listen: SocketAddr, identity: &Identity) -> anyhow::Result<Endpoint> {
-    let config = configured(identity)?;
+pub fn bind(listen: SocketAddr, config: quinn::ServerConfig) -> anyhow::Result<Endpoint> {
     let runtime = Arc::new(quinn::TokioRuntime);
     bind_udp(listen)
         .and_then(|socket| Endpoint::new(quinn::EndpointConfig::default(), Some(config), socket, runtime))

@@ -59,7 +59,7 @@ fn quic_server(script: Arc<Scripted>, scope: &Scope, stop: super::Stop) -> (Stri
     let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
     let listen = "127.0.0.1:0".parse().expect("address");
     let identity = Identity { chain: vec![certificate.clone()], key: key.into(), authorities: Vec::new() };
-    let endpoint = quic::bind(listen, &identity).expect("bind");
+    let endpoint = quic::bind(listen, quic::configured(&identity).expect("sound")).expect("bind");
     let address = endpoint.local_addr().expect("bound").to_string();
     scope.spawn(quic::serve(endpoint, script, admission(), scope.clone(), stop));
     (address, certificate)

@@ -18,7 +18,8 @@ operations! {
 
     /// Create a credential.
     ///
-    /// The response contains the API key, which is shown only once.
+    /// The response contains the API key, which is shown only once. With the role `join`, it contains
+    /// a join token for new nodes.
     CreateKey: POST "/v1/keys" body: Json KeySpec, -> NewKey,
         Manage in (body), status 201, pending if |key| key.ack.is_pending();
 
@@ -148,6 +149,28 @@ pub struct KeySpec {
     /// If set, the credential is a client certificate instead of an API key. The value is the URI
     /// or DNS name that the certificate must contain.
     pub certificate: Option<String>,
+    /// For the role `join`, the regions in which nodes may join with the token.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
+    pub regions: Vec<String>,
+}
+
+impl KeySpec {
+    /// Returns the request for a join token that is valid in `regions` for `ttl_s` seconds.
+    pub fn join_token(regions: Vec<String>, ttl_s: u64) -> Self {
+        let (tenant, agents, groups, home, certificate) = Default::default();
+        Self {
+            name: "join-token".to_owned(),
+            role: Role::Join,
+            tenant,
+            agents,
+            groups,
+            home,
+            ttl_s,
+            certificate,
+            regions,
+        }
+    }
 }
 
 /// A request to rotate an API key.
@@ -199,6 +222,9 @@ pub struct KeyView {
     /// The approver groups that the credential's owner belongs to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
+    /// The regions in which a join token admits nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub regions: Vec<String>,
     /// The name that the client certificate must contain. Absent for an API key.
     pub certificate: Option<String>,
     /// Time at which the credential was created, in nanoseconds since 1970.
@@ -215,10 +241,10 @@ impl From<Credential> for KeyView {
             CredentialMatch::Key(_) => None,
             CredentialMatch::Certificate(name) => Some(name),
         };
-        let Credential { id, name, role, tenant, agents, groups, until_ns, since_ns, by, .. } = of;
+        let Credential { id, name, role, tenant, agents, groups, regions, until_ns, since_ns, by, .. } = of;
         let tenant = Some(tenant).filter(|tenant| !tenant.is_empty());
         let until_ns = Some(until_ns).filter(|until_ns| *until_ns != 0);
-        Self { id, name, role, tenant, agents, groups, certificate, since_ns, until_ns, by }
+        Self { id, name, role, tenant, agents, groups, regions, certificate, since_ns, until_ns, by }
     }
 }
 

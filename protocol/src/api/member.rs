@@ -7,18 +7,12 @@ use utoipa::ToSchema;
 
 use crate::ids::{GroupId, NodeId};
 use crate::topology::Member;
-use crate::topology::home::HomeSpec;
 
 operations! {
     "administration";
 
     /// List the cluster's members and the partitions that are moving between them.
     ListMembers: GET "/v1/members" -> MemberList, Read in cluster;
-
-    /// Reserve an id for a new node and allow it to join the cluster.
-    ///
-    /// The node also needs a certificate and a keyring, which `nethical node invite` creates.
-    InviteMember: POST "/v1/members" body: Json InviteSpec, -> Invitation, Operate in cluster;
 
     /// Drain a member, so that it leads no partitions and can be stopped.
     ///
@@ -35,8 +29,8 @@ operations! {
 
     /// Move all replicas off a member, then remove it from the cluster permanently.
     ///
-    /// The request is refused if the remaining members cannot host all replicas. If the node was
-    /// invited but never joined, its invitation is cancelled immediately.
+    /// The request is refused if the remaining members cannot host all replicas. A node that is
+    /// still joining is removed immediately.
     RemoveMember: POST "/v1/members/{node}/leave" (node: NodeId) body: OptionalJson DryRun, -> MemberList,
         Operate in cluster;
 
@@ -162,37 +156,6 @@ pub struct MemberList {
     /// True in the response to a change if the node was already in the requested state.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unchanged: bool,
-}
-
-/// A request to invite a new node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct InviteSpec {
-    /// Region of the new node.
-    pub region: String,
-    /// Availability zone of the new node.
-    #[serde(default)]
-    pub zone: String,
-}
-
-/// The information that a new node needs to join the cluster, apart from its keys.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Invitation {
-    /// Name of the cluster.
-    pub cluster: String,
-    /// The id that is permanently assigned to the new node.
-    pub node: NodeId,
-    /// The new node's region.
-    pub region: String,
-    /// The new node's availability zone. Empty if unknown.
-    pub zone: String,
-    /// Settings of the home for the node's region. A home is a named set of partitions. The node
-    /// creates this home unless `homes` already lists it.
-    pub home: HomeSpec,
-    /// Names of the homes whose replicas the node may store under data residency rules.
-    pub homes: Vec<String>,
-    /// The members that are reachable.
-    pub members: Vec<Member>,
 }
 
 /// An administrative operation on a member.

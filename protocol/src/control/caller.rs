@@ -31,6 +31,8 @@ word_enum! {
         TenantAdmin = "tenant_admin",
         /// An administrator who manages the cluster's tenants, policies, members and erasures.
         ClusterAdmin = "cluster_admin",
+        /// A join token, with which new nodes join the cluster. It gives no access to the API.
+        Join = "join",
         /// Has all permissions. This role belongs to the admin token and to the developer on a
         /// `nethical dev` cluster. A key with this role can be rotated, but not created.
         Root = "root",
@@ -68,6 +70,7 @@ pub const GRANTS: [(Role, &[Permission]); Role::ALL.len()] = [
     (Role::Operator, &[Permission::Read, Permission::Hold, Permission::Approve]),
     (Role::TenantAdmin, &[Permission::Read, Permission::Hold, Permission::Approve, Permission::Manage]),
     (Role::ClusterAdmin, &[Permission::Read, Permission::Hold, Permission::Manage, Permission::Operate]),
+    (Role::Join, &[]),
     (Role::Root, &Permission::ALL),
 ];
 

@@ -22,6 +22,9 @@ pub const KEY_PREFIX: &str = "nth_";
 /// Prefix of every generated admin token and of the keys that replace it in rotations. It must not
 /// start with [`KEY_PREFIX`], because hooks and SDKs use that prefix to refuse the admin token.
 pub const ADMIN_TOKEN_PREFIX: &str = "ntha_";
+/// Prefix of every join token. The full format is `nthj_<id>_<64 hex digits>_<CA fingerprint>`, where
+/// the fingerprint is the SHA-256 digest of the CA's public key in hex.
+pub const JOIN_TOKEN_PREFIX: &str = "nthj_";
 
 /// The stored value that a caller's [`Proof`] is matched against.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -48,6 +51,9 @@ pub struct Credential {
     pub agents: Vec<String>,
     /// Approver groups that the credential's owner belongs to.
     pub groups: Vec<String>,
+    /// The regions in which a join token admits nodes. Empty for other credentials.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub regions: Vec<String>,
     /// The key digest or certificate name that identifies the credential.
     pub mark: CredentialMatch,
     /// Expiry time in nanoseconds since the Unix epoch. If 0, the credential never expires.

@@ -249,7 +249,7 @@ pub const SCENARIOS: &[Scenario] = &[
         what: "A fifth node joins and receives its share of the partitions, and no record may be lost or duplicated.",
         expected: Expected::Good,
         seen: &[
-            "a node was invited",
+            "a node was admitted",
             "a partition was placed on other nodes",
             "a node deleted a partition that had moved away",
         ],
@@ -260,7 +260,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "one-node-becomes-three",
         what: "A single-node cluster grows to three voters without ever having exactly two.",
         expected: Expected::Good,
-        seen: &["a node was invited", "the voters of a partition were changed"],
+        seen: &["a node was admitted", "the voters of a partition were changed"],
         bounds: MOVES,
         build: |seed| {
             let draft = PlanBuilder::three(seed).fleet(|fleet| fleet.spares = 2);
@@ -306,7 +306,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "a-node-is-replaced",
         what: "A node joins and takes over the replicas of another node in its region, which then leaves.",
         expected: Expected::Good,
-        seen: &["a node was invited", "a node left"],
+        seen: &["a node was admitted", "a node left"],
         bounds: MOVES,
         build: |seed| joins(seed, 1).order(12_000, AdminOpKind::Replace { node: 2, with: 5 }).done(),
     },
@@ -421,7 +421,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "a-new-node-loses-its-disk",
         what: "A new node loses its disk while it copies its first partitions.",
         expected: Expected::Good,
-        seen: &["a node was invited"],
+        seen: &["a node was admitted"],
         bounds: MOVES,
         build: |seed| joins(seed, 1).at(9_500, 1_500, Fault::Wipe { node: 5 }).done(),
     },

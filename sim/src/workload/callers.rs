@@ -124,5 +124,6 @@ fn spec() -> KeySpec {
         home: None,
         ttl_s: 0,
         certificate: None,
+        regions: Vec::new(),
     }
 }

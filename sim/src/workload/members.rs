@@ -1,4 +1,4 @@
-//! Executes membership operations: invites spare nodes, drains, replaces and removes nodes, and
+//! Executes membership operations: admits spare nodes, drains, replaces and removes nodes, and
 //! moves replicas between nodes.
 
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use rand_chacha::ChaCha12Rng;
 
 use nethical_audit_store::dir_of;
+use nethical_cluster::membership::new_nodes::{self, JoinRequest};
 use nethical_env::{Clock, Disk};
 use nethical_protocol::api::*;
 use nethical_protocol::error::{Code, Problem};
@@ -18,6 +19,8 @@ use super::Workload;
 use crate::administrator::Execute;
 use crate::plan::AdminOpKind;
 
+/// Lifetime of a join token in seconds. It exceeds every simulated clock jump.
+const JOIN_TOKEN_TTL_S: u64 = 100 * 365 * 86_400;
 /// Time within which a leaving node must have moved all its replicas to other nodes.
 const LEAVE_MAX: Duration = Duration::from_secs(90);
 /// Time within which an operation with an unknown outcome takes effect, if it takes effect at all.
@@ -41,22 +44,33 @@ impl Workload {
         }
     }
 
-    /// Invites the next spare node and starts it. The node then joins automatically.
+    /// Admits the next spare node with a new join token, and starts it.
     async fn join(&self, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         let nodes: Vec<RingNode> = self.fleet.spec().members().collect();
         let known = self.administer(rng, |service| async move { service.execute(ListMembers {}).await }).await?;
         let Some(RingNode { region, zone, .. }) = nodes.get(known.members.len()) else { return Ok(()) };
-        let invited = self.administer(rng, move |service| {
-            let spec = InviteSpec { region: region.clone(), zone: zone.clone() };
-            async move { service.execute(InviteMember { body: spec }).await }
+        let created = self.administer(rng, move |service| {
+            let body = KeySpec::join_token(vec![region.clone()], JOIN_TOKEN_TTL_S);
+            async move { service.execute(CreateKey { body }).await }
         });
-        let invitation = invited.await?;
-        sometimes!(true, "a node was invited");
-        // The node may have received an unexpected id, because an earlier invitation whose response
-        // was lost may have taken the intended id. Start the node only if the assigned id belongs
-        // to a machine in the invitation's region and zone.
-        if nodes.get(invitation.node.0 as usize - 1).is_some_and(|node| node.region == *region && node.zone == *zone) {
-            self.fleet.admit(invitation.node);
+        let request = JoinRequest {
+            token: created.await?.key.unwrap_or_default(),
+            region: region.clone(),
+            zone: zone.clone(),
+            key_fingerprint: format!("{:064x}", known.members.len()),
+            peer: "spare".to_owned(),
+        };
+        let admitted = self.administer_node(rng, |running| {
+            let membership = running.handles.membership.clone();
+            let request = request.clone();
+            async move { new_nodes::admit(&membership, &request).await }
+        });
+        let id = admitted.await?.node;
+        sometimes!(true, "a node was admitted");
+        // A concurrent join may have taken the intended id. Start the node only if the assigned id
+        // belongs to a machine in the requested region and zone.
+        if nodes.get(id.0 as usize - 1).is_some_and(|node| node.region == *region && node.zone == *zone) {
+            self.fleet.admit(id);
         }
         Ok(())
     }

@@ -36,8 +36,7 @@ impl SimKeyring {
             cluster: CLUSTER.to_owned(),
             id: rng::seed_of(seed, "keyring id"),
             ring_keys: BTreeMap::from([(1, rng::seed_of(seed, "key-encryption key"))]),
-            cosigning_seed: None,
-            cluster_id: None,
+            ..Keyring::default()
         };
         Self { held: Arc::new(Mutex::new(held)), cosigning_seeds: Arc::default(), clock }
     }

@@ -33,6 +33,8 @@ impl Fleet {
             timing: Timing { heartbeat_ms: spec.heartbeat_ms, election_min_ms, election_max_ms },
             open_tenants: false,
             admin_token: None,
+            key_fingerprint: String::new(),
+            ca_fingerprint: String::new(),
             proxies: Vec::new(),
             public_url: String::new(),
             has_http_tls: false,

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use nethical_launcher::ports::Ports;
 use nethical_tests::cluster::{Cluster, nethical, pause};
 use nethical_tests::turn::ClusterPermit;
 
-use crate::members::{start_node, text, until};
+use crate::members::{join_arguments, start_node, text, until};
 
 /// Runs a command against node 1. Returns the exit code, the JSON output and the text on stderr.
 fn run(cluster: &Cluster, line: &str) -> (i32, Value, String) {
@@ -117,20 +118,19 @@ fn editing_the_residency_in_the_configuration_moves_nothing_and_causes_a_warning
 fn a_us_node_that_joins_an_eu_cluster_gets_its_own_home_and_cannot_change_its_region() {
     let arguments = ["--nodes=1", "--region=eu-west-1", "--set=home.residency=EU_GDPR"];
     let cluster = Cluster::start_with(|_| arguments.map(str::to_owned).to_vec()).expect("a cluster");
-    let file = cluster.data().join("n2.join");
     let dir = cluster.data().join("virginia");
-    let invite = format!("node invite --cluster {} --region us-east-1 --out {}", text(cluster.data()), text(&file));
-    let invited = succeed(&cluster, &invite);
-    assert_eq!((&invited["homes"], &invited["home"]["residency"]), (&json!([]), &json!([])), "{invited}");
-    let node = start_node(&["node", "join", text(&file), "--data", text(&dir)]);
+    let mut ports = Ports::default();
+    let arguments = join_arguments(&cluster, "us-east-1", &dir, &mut ports);
+    let node = start_node(&arguments.iter().map(String::as_str).collect::<Vec<_>>());
     until("a home in Virginia", || succeed(&cluster, "cluster home list")["homes"][1]["partitions"][0].is_u64());
     assert_eq!(nodes_of(&cluster, "eu-west-1"), [json!([1])]);
 
     drop(node);
-    let config = dir.join("config.toml");
+    let config = dir.join("node.toml");
     let written = std::fs::read_to_string(&config).expect("its configuration");
     std::fs::write(&config, written.replace("us-east-1", "eu-west-1")).expect("edited");
-    let refused = nethical().args(["node", "--config", text(&config)]).output().expect("it runs");
+    let moved = arguments.iter().map(|argument| argument.replace("us-east-1", "eu-west-1"));
+    let refused = nethical().args(moved).output().expect("it runs");
     let stderr = String::from_utf8_lossy(&refused.stderr);
     assert!(refused.status.code() == Some(3) && stderr.contains("but joined in us-east-1"), "{stderr}");
 }

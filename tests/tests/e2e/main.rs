@@ -27,6 +27,7 @@ mod homes;
 mod hook_spend;
 mod hooks;
 mod ipv6;
+mod join;
 mod layers;
 mod limits;
 mod login;

@@ -32,20 +32,30 @@ pub fn text(path: &Path) -> &str {
     path.to_str().expect("a path in UTF-8")
 }
 
+/// Creates a join token, and returns the arguments that start a new node of `cluster`.
+pub fn join_arguments(cluster: &Cluster, region: &str, data: &Path, ports: &mut Ports) -> Vec<String> {
+    let (_, token) = cluster.cli(1, &["node", "token", "create", "--region", region]).expect("it runs");
+    let members = cluster.get(1, "/v1/members").expect("the members");
+    let token = format!("--set=join.token={}", token["key"].as_str().expect("a token"));
+    let address = format!("--set=join.address={}", members["members"][0]["addresses"]["peer"].as_str().expect("known"));
+    let [http, quic, peer] = ports.reserve_node_addresses().expect("free ports");
+    let listen = ["--http", &http, "--quic", &quic, "--peer", &peer];
+    let own = ["node", "--region", region, "--data", text(data), &token, &address];
+    own.into_iter().chain(listen).map(str::to_owned).collect()
+}
+
 #[test]
 #[ignore = "slow: waits for replicas to move"]
 fn slow_a_node_joins_receives_replicas_and_deletes_its_data_when_it_leaves() {
     // Use a non-default number of partitions, which the new node must learn from the cluster.
     let cluster = Cluster::start_with(|_| vec!["--partitions=8".to_owned()]).expect("a cluster");
     let directory = tempfile::tempdir().expect("a directory");
-    let file = directory.path().join("n4.join");
     let dir = directory.path().join("n4");
-    let invite = ["node", "invite", "--cluster", text(cluster.data()), "--region", "us-west-2", "--out", text(&file)];
-    let (code, output) = cluster.cli(1, &invite).expect("it runs");
-    assert_eq!((code, &output["id"], &output["host"]), (0, &json!(4), &json!("127.0.0.1")), "{output}");
-    assert_eq!(output["homes"], json!(["us-east-1", "eu-west-1", "ap-south-1"]), "none has a residency");
-
-    let node = start_node(&["node", "join", text(&file), "--data", text(&dir)]);
+    let mut ports = Ports::default();
+    let arguments = join_arguments(&cluster, "us-west-2", &dir, &mut ports);
+    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    let arguments = [&arguments[..], &["--set", "node.drain_on_stop_s=60"]].concat();
+    let mut node = start_node(&arguments);
     let list = || cluster.cli(2, &["node", "list"]).expect("it runs").1;
     let home = || cluster.get(2, "/v1/homes").expect("the homes")["homes"][3].clone();
     until("a home in its region", || home()["name"] == "us-west-2" && home()["partitions"][0].is_u64());
@@ -56,9 +66,12 @@ fn slow_a_node_joins_receives_replicas_and_deletes_its_data_when_it_leaves() {
     });
 
     let copy = directory.path().join("copy");
-    nethical().args(["node", "join", text(&file), "--data", text(&copy), "--no-start"]).output().expect("it runs");
+    std::fs::create_dir(&copy).expect("a directory");
+    for name in ["node.toml", "keyring", "kek"] {
+        std::fs::copy(dir.join(name), copy.join(name)).expect("copied");
+    }
     let elsewhere = ["--http", "127.0.0.2:0", "--quic", "127.0.0.3:0", "--peer", "127.0.0.4:0"];
-    let mut twin = start_node(&[&["node", "--config", text(&copy.join("config.toml"))], &elsewhere[..]].concat());
+    let mut twin = start_node(&[&["node", "--data", text(&copy)], &elsewhere[..]].concat());
     until("the end of a second node 4", || !twin.is_running());
     assert_eq!(twin.wait_blocking().expect("ended").code(), Some(3));
 
@@ -67,11 +80,10 @@ fn slow_a_node_joins_receives_replicas_and_deletes_its_data_when_it_leaves() {
     let (code, _) = cluster.cli(1, &["node", "undrain", "4"]).expect("it runs");
     assert_eq!(code, 0);
 
-    let (code, _) = cluster.cli(1, &["node", "drain", "4", "--wait=2m"]).expect("it runs");
-    assert_eq!((code, &list()["members"][3]["state"]), (0, &json!("draining")));
-    drop(node);
-    let config = dir.join("config.toml");
-    let mut node = start_node(&["node", "--config", text(&config), "--set", "node.undrain_on_start=true"]);
+    node.terminate();
+    assert_eq!(node.wait_blocking().expect("ended").code(), Some(0));
+    assert_eq!(list()["members"][3]["state"], "draining", "the node drained itself");
+    let mut node = start_node(&arguments);
     until("the end of its drain after a restart", || list()["members"][3]["state"] == "up");
 
     let (code, _) = cluster.cli(1, &["node", "leave", "4"]).expect("it runs");
@@ -82,10 +94,11 @@ fn slow_a_node_joins_receives_replicas_and_deletes_its_data_when_it_leaves() {
     assert_eq!((code, &output["members"][3]["state"]), (0, &json!("left")), "{output}");
     until("the end of node 4", || !node.is_running());
     assert_eq!(node.wait_blocking().expect("ended").code(), Some(3));
-    let kept =
-        std::fs::read_dir(dir.join("data")).expect("a directory").map(|entry| entry.expect("an entry").file_name());
-    assert_eq!(kept.collect::<BTreeSet<_>>(), ["left", "lock", "state"].map(Into::into).into());
-    assert!(!dir.join("keyring").exists());
+    let kept = std::fs::read_dir(&dir).expect("a directory").map(|entry| entry.expect("an entry").file_name());
+    assert_eq!(
+        kept.collect::<BTreeSet<_>>(),
+        ["ca.pem", "kek", "left", "lock", "node.toml", "state"].map(Into::into).into()
+    );
 
     let (code, _) = cluster.cli(1, &["node", "leave", "3"]).expect("it runs");
     assert_eq!(code, 3, "two nodes cannot hold three replicas");
@@ -148,7 +161,7 @@ fn slow_the_first_node_of_a_grown_cluster_loses_its_disk_and_returns_as_a_new_re
     first_node_returns_after("rm -r data");
 }
 
-/// Reproduces the state of a Helm chart pod that starts on a new volume.
+/// Reproduces a host that is reinstalled with its original files.
 #[test]
 #[ignore = "slow: waits for replicas to move"]
 fn slow_the_first_node_of_a_grown_cluster_also_returns_with_an_unused_keyring() {
@@ -170,10 +183,12 @@ fn first_node_returns_after(loss: &str) {
     machines.start("zoo", &[1]);
     let healthy = r#""condition": "healthy""#;
     machines.until("nethical status -o json", healthy);
+    machines
+        .set("NETHICAL_JOIN_TOKEN", machines.ok("nethical node token create --region eu-west-1 2>/dev/null").trim());
     for (node, host) in (2..).zip(&hosts[1..]) {
-        machines.ok(&format!("nethical node invite --cluster zoo --region eu-west-1 --host {host} --out {node}.join"));
-        machines.ok(&format!("nethical node join {node}.join --data zoo/node-{node} --no-start"));
-        machines.start("zoo", &[node]);
+        let own = format!("NETHICAL_NODE_DATA_DIR=n{node} NETHICAL_NODE_HOST={host} NETHICAL_NODE_REGION=eu-west-1");
+        machines.start_with(&format!("n{node}"), &format!("{own} NETHICAL_JOIN_ADDRESS={}", hosts[0]));
+        machines.until(&format!("cat n{node}.log"), "listeners are open");
     }
     machines.until("nethical status", "survives any one node");
     machines.ok("nethical status --wait=2m");
@@ -186,15 +201,15 @@ fn first_node_returns_after(loss: &str) {
     machines.kill("zoo/node-1");
     let config = "zoo/node-1/config.toml";
     machines.ok(&format!("sed -i -e '/^.*peers]]$/,$d' -e 's/^bootstrap = .*/joined = true/' {config}"));
-    machines.ok(&format!("sed -n '/^.*peers]]$/,$p' zoo/node-3/config.toml >>{config}"));
+    machines.ok(&format!("sed -n '/^.*peers]]$/,$p' n3/node.toml >>{config}"));
     machines.start("zoo", &[1]);
     machines.until("nethical status -o json", healthy);
     for group in 1..=2 {
-        machines.ok(&format!("grep 'adding a new replica as a learner partition={group} node=1' zoo-2.log zoo-3.log"));
+        machines.ok(&format!("grep 'adding a new replica as a learner partition={group} node=1' n2.log n3.log"));
     }
 
     // With node 2 down, every quorum must include the new replicas on node 1.
-    machines.kill("zoo/node-2");
+    machines.kill("n2");
     machines.until("nethical load --rps 50 --duration 1 -o json | tr -d ' '", "\"errors\":0,");
     machines.ok("nethical audit compare journal && nethical audit verify");
 }

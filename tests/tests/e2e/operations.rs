@@ -107,9 +107,15 @@ fn a_legal_hold_needs_a_tenant_at_most_one_subject_and_a_valid_period() {
 }
 
 #[test]
-fn a_member_is_refused_unless_its_region_has_a_valid_name() {
+fn a_join_token_is_refused_unless_its_region_has_a_valid_name() {
     for region in ["mars 1", ""] {
-        let (status, problem) = send(shared::cluster(), "", "POST", "/v1/members", &json!({ "region": region }));
+        let (status, problem) = send(
+            shared::cluster(),
+            "",
+            "POST",
+            "/v1/keys",
+            &json!({ "name": "n", "role": "join", "regions": [region] }),
+        );
         assert_eq!((status, &problem["code"]), (422, &json!("invalid-change")), "{region}");
         assert!(problem["detail"].as_str().is_some_and(|detail| detail.contains(&format!("{region:?}"))), "{problem}");
     }

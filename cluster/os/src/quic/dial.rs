@@ -149,7 +149,7 @@ impl Dialer {
     }
 
     async fn connect(&self, address: SocketAddr) -> Result<Connection, DialError> {
-        let client = self.local.client.read().clone();
+        let client = self.local.client.clone();
         let name = tls::name_of_node(self.to);
         let connecting = self.local.endpoint.connect_with(client, address, &name).map_err(failed)?;
         let connected = nethical_env::timeout(&*self.local.clock, DIAL_TIMEOUT, connecting).await;

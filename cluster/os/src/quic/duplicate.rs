@@ -1,5 +1,5 @@
-//! Detects another process that is running with this node's id, for example after a host was cloned
-//! or an invitation to join the cluster was used twice. A duplicate is unsafe because both
+//! Detects another process that is running with this node's id, for example after a host was cloned.
+//! A duplicate is unsafe because both
 //! processes would vote and acknowledge Raft log entries as the same node.
 //!
 //! Before a node binds its socket, it tries to connect to its own known addresses. Any process that

@@ -27,8 +27,8 @@ pub(super) struct LocalEndpoint {
     pub(super) scope: Scope,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) endpoint: Endpoint,
-    /// The configuration for outgoing connections, with the current certificate and trusted CAs.
-    pub(super) client: RwLock<ClientConfig>,
+    /// The configuration for outgoing connections, with the certificate and trusted CAs.
+    pub(super) client: ClientConfig,
     pub(super) resolve: Arc<Resolve>,
     /// The nodes that may call this one.
     pub(super) members: Members,

@@ -135,11 +135,7 @@ pub(super) fn reset_secret(key: &PrivateKeyDer<'_>) -> hmac::Key {
 
 /// Applies the flow control settings, the timeouts and the random number generator of `scope` to
 /// the server and client configurations.
-pub(super) fn configured(
-    scope: &Scope,
-    mut server: ServerConfig,
-    mut client: ClientConfig,
-) -> (ServerConfig, ClientConfig) {
+fn configured(scope: &Scope, mut server: ServerConfig, mut client: ClientConfig) -> (ServerConfig, ClientConfig) {
     server.transport_config(transport()).max_incoming(INCOMING_MAX).migration(false).token_key(token_key(scope));
     let rng = scope.clone();
     client.transport_config(transport()).initial_dst_cid_provider(Arc::new(move || first_id(&rng)));

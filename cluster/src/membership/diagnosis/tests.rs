@@ -150,7 +150,7 @@ fn a_leaderless_group_is_reported_even_if_all_nodes_are_reachable() {
 #[test]
 fn an_unreplicated_cluster_reports_how_many_nodes_to_add() {
     let expected = "All agents are being governed, but data is not replicated: if a node fails, agents must wait";
-    let next = Some("nethical node invite --cluster DIR --region REGION --host HOST --out node.join");
+    let next = Some("nethical node token create --region REGION");
     let details = expect(&cluster(1, 12, &[]), expected, next, Healthy);
     assert_eq!(details, ["13 of 13 partitions are under-replicated (worst: 1 of 3 replicas); add 2 nodes"]);
     let details = expect(&cluster(2, 12, &[]), expected, next, Healthy);

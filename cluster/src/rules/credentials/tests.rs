@@ -22,6 +22,7 @@ fn credential(id: &str, role: Role, tenant: &str) -> Credential {
         since_ns: 0,
         by: "admin-token".into(),
         lineage: Lineage::default(),
+        regions: Vec::new(),
     }
 }
 

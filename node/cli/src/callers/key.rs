@@ -132,7 +132,7 @@ pub async fn run(command: KeyCommand, format: Format) -> anyhow::Result<()> {
 }
 
 /// Prints the result of a revocation, including the derived credentials that were also revoked.
-pub(super) fn report_revocation(answer: &Revocation, what: &str, format: Format) -> anyhow::Result<()> {
+pub(crate) fn report_revocation(answer: &Revocation, what: &str, format: Format) -> anyhow::Result<()> {
     output::warn_unless_backed_up(answer.backed_up);
     if format == Format::Json {
         output::print_json(&answer)?;
@@ -149,7 +149,7 @@ async fn create(args: CreateArgs, format: Format) -> anyhow::Result<()> {
     let CreateArgs { name, role, tenant, agents, groups, home, ttl, certificate, endpoint } = args;
     let tenant = tenant.unwrap_or_default();
     let ttl_s = ttl.unwrap_or(0);
-    let body = KeySpec { name, role, tenant, agents, groups, home, ttl_s, certificate };
+    let body = KeySpec { name, role, tenant, agents, groups, home, ttl_s, certificate, regions: Vec::new() };
     show(&endpoint.call(CreateKey { body }).await?, format)
 }
 

@@ -42,10 +42,7 @@ pub(crate) fn health_problem(status: &ClusterStatus) -> Option<String> {
 /// finished if its only remaining step is to delete old replicas on unreachable nodes.
 fn pending_move(found: &MemberList) -> Option<String> {
     if let Some(view) = found.members.iter().find(|view| view.member.state == MemberState::Joining) {
-        return Some(format!(
-            "node {0} has not joined; run `nethical node leave {0}` to cancel its invitation",
-            view.member.node
-        ));
+        return Some(format!("node {0} has not joined; run `nethical node leave {0}` to remove it", view.member.node));
     }
     let is_present = |node: &NodeId| found.members.iter().any(|view| view.member.node == *node && view.reachable);
     let is_open = |one: &&MoveView| one.step != MoveStep::Delete || one.from.iter().any(is_present);

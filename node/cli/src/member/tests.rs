@@ -16,6 +16,7 @@ fn view(node: u64, state: MemberState, reachable: bool) -> MemberView {
         presumed_dead: false,
         state,
         addresses: Addresses::default(),
+        key_fingerprint: String::new(),
     };
     MemberView { member, reachable, replicas: 3, pending_deletions: vec![GroupId(7)] }
 }

@@ -168,6 +168,7 @@ mod tests {
                 region: "eu-west-1".into(),
                 state: *state,
                 addresses: Addresses::default(),
+                key_fingerprint: String::new(),
             },
             reachable: true,
             replicas: 0,

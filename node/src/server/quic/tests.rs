@@ -19,7 +19,7 @@ use nethical_protocol::frame::{self, HEADER_BYTES, decode_header};
 use nethical_protocol::limits::{BATCH_ACTIONS_MAX, FRAME_BYTES_MAX};
 use nethical_protocol::message::*;
 
-use super::{bind, serve};
+use super::{bind, configured, serve};
 use crate::certs::Identity;
 use crate::server::admission::cpu::Account;
 use crate::server::admission::{Admission, Settings};
@@ -43,7 +43,7 @@ async fn rig_with(script: Arc<Scripted>, admission: Arc<Admission>) -> Rig {
     let certificate = CertificateDer::from(own.cert);
     let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
     let identity = Identity { chain: vec![certificate.clone()], key: key.into(), authorities: Vec::new() };
-    let endpoint = bind("127.0.0.1:0".parse().expect("address"), &identity).expect("bind");
+    let endpoint = bind("127.0.0.1:0".parse().expect("address"), configured(&identity).expect("sound")).expect("bind");
     let address = endpoint.local_addr().expect("bound");
     let (stop, stopping) = watch::channel(false);
     let scope = Scope::new([7; 32]);

@@ -91,6 +91,7 @@ impl Scripted {
             since_ns: 1,
             until_ns: None,
             by: "admin-token".into(),
+            regions: Vec::new(),
         };
         let legal_hold = LegalHoldView {
             id: 7,
@@ -158,7 +159,6 @@ fn views() -> Vec<Box<dyn Any>> {
             canary: None,
         }),
         Box::new(Explanation { decision: decision("r"), action: None, rules: vec![], incomplete_reason: None }),
-        Box::new(Invitation { cluster: "dev".into(), node: NodeId(4), ..Invitation::default() }),
         Box::new(PartitionView {
             group,
             home: String::new(),

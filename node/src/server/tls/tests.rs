@@ -16,24 +16,23 @@ use nethical_client::tls::config_with_roots;
 use nethical_env::Scope;
 
 use super::*;
-use crate::certs::{CaFiles, issue_node, load_key, make_ca};
+use crate::certs::Ca;
 use crate::server::scripted::{Scripted, action, decision, secured};
 use crate::server::{http, listen, quic};
 
 type Own = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-fn identity(ca: &CaFiles) -> Identity {
-    let (cert, key) = issue_node(ca, 1, &[]).expect("issued");
-    let chain = load_certificates(&cert).expect("own PEM");
-    Identity { chain, key: load_key(&key).expect("own PEM"), authorities: authorities(ca) }
+fn identity(ca: &Ca) -> Identity {
+    let issued = ca.server_identity(&[], std::time::Duration::from_secs(3_600)).expect("issued");
+    Identity { authorities: authorities(ca), ..issued }
 }
 
-fn authorities(ca: &CaFiles) -> Vec<CertificateDer<'static>> {
+fn authorities(ca: &Ca) -> Vec<CertificateDer<'static>> {
     load_certificates(&ca.cert_pem).expect("own PEM")
 }
 
 /// Issues a SPIFFE-style client certificate that has `uri` as its only name.
-fn workload(ca: &CaFiles, uri: &str) -> Own {
+fn workload(ca: &Ca, uri: &str) -> Own {
     let issuer = Issuer::from_ca_cert_pem(&ca.cert_pem, KeyPair::from_pem(&ca.key_pem).expect("own PEM"));
     let key = KeyPair::generate().expect("a key");
     let mut params = CertificateParams::default();
@@ -44,7 +43,7 @@ fn workload(ca: &CaFiles, uri: &str) -> Own {
 }
 
 /// Starts an HTTP listener with TLS that refuses unauthenticated clients.
-async fn server(ca: &CaFiles, scope: &Scope) -> (SocketAddr, watch::Sender<Arc<ServerConfig>>, watch::Sender<bool>) {
+async fn server(ca: &Ca, scope: &Scope) -> (SocketAddr, watch::Sender<Arc<ServerConfig>>, watch::Sender<bool>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound");
     let config = configured(&identity(ca), &listen::PROTOCOLS).expect("sound");
@@ -60,7 +59,7 @@ async fn server(ca: &CaFiles, scope: &Scope) -> (SocketAddr, watch::Sender<Arc<S
 
 /// Sends a request that requires the `read` permission. Returns the response and the listener's
 /// certificate.
-async fn ask(address: SocketAddr, trusted: &CaFiles, own: Option<Own>) -> std::io::Result<(String, Vec<u8>)> {
+async fn ask(address: SocketAddr, trusted: &Ca, own: Option<Own>) -> std::io::Result<(String, Vec<u8>)> {
     let config = config_with_roots(&authorities(trusted), own).expect("sound");
     let stream = TcpStream::connect(address).await.expect("the listener listens");
     let name = ServerName::try_from("localhost").expect("a name");
@@ -74,8 +73,8 @@ async fn ask(address: SocketAddr, trusted: &CaFiles, own: Option<Own>) -> std::i
 
 #[tokio::test]
 async fn a_certificate_identifies_the_client() {
-    let ca = make_ca().expect("made");
-    let other = make_ca().expect("made");
+    let ca = Ca::generate().expect("made");
+    let other = Ca::generate().expect("made");
     let scope = Scope::new([7; 32]);
     let (address, _tls, _stop) = server(&ca, &scope).await;
     for (own, status) in [
@@ -93,7 +92,7 @@ async fn a_certificate_identifies_the_client() {
 
 #[tokio::test]
 async fn a_listener_presents_its_new_certificate_and_refuses_plaintext() {
-    let ca = make_ca().expect("made");
+    let ca = Ca::generate().expect("made");
     let scope = Scope::new([7; 32]);
     let (address, tls, _stop) = server(&ca, &scope).await;
     let before = ask(address, &ca, None).await.expect("an answer").1;
@@ -108,10 +107,12 @@ async fn a_listener_presents_its_new_certificate_and_refuses_plaintext() {
 
 #[tokio::test]
 async fn the_quic_listener_accepts_the_same_certificates() {
-    let ca = make_ca().expect("made");
+    let ca = Ca::generate().expect("made");
     let scope = Scope::new([7; 32]);
     let (_stop, stopping) = watch::channel(false);
-    let endpoint = quic::bind("127.0.0.1:0".parse().expect("address"), &identity(&ca)).expect("bound");
+    let endpoint =
+        quic::bind("127.0.0.1:0".parse().expect("address"), quic::configured(&identity(&ca)).expect("sound"))
+            .expect("bound");
     let address = endpoint.local_addr().expect("bound");
     let script = Scripted::deciding(vec![Ok(decision("a"))]);
     scope.spawn(quic::serve(endpoint, script, secured(), scope.clone(), stopping));
@@ -128,7 +129,7 @@ async fn the_quic_listener_accepts_the_same_certificates() {
 
 #[tokio::test]
 async fn a_tls_listener_sends_hsts_and_refuses_a_plaintext_origin() {
-    let ca = make_ca().expect("made");
+    let ca = Ca::generate().expect("made");
     let scope = Scope::new([7; 32]);
     let (address, _tls, _stop) = server(&ca, &scope).await;
     let config = config_with_roots(&authorities(&ca), None).expect("sound");
@@ -146,7 +147,7 @@ async fn a_tls_listener_sends_hsts_and_refuses_a_plaintext_origin() {
 
 #[tokio::test]
 async fn discovery_names_the_scheme_of_its_listener() {
-    let ca = make_ca().expect("made");
+    let ca = Ca::generate().expect("made");
     let scope = Scope::new([7; 32]);
     let (address, _tls, _stop) = server(&ca, &scope).await;
     let config = config_with_roots(&authorities(&ca), None).expect("sound");

@@ -192,24 +192,6 @@ async fn nodes_with_the_same_keys_are_told_apart_once_they_know_their_clusters()
 }
 
 #[tokio::test]
-async fn a_renewed_certificate_is_used_without_a_restart() {
-    let old = Authority::new();
-    let new = Authority::new();
-    let one = Node::start(&old, 1);
-    let two = Node::start(&new, 2);
-    let _heard = [Echo::serve(&one), Echo::serve(&two)];
-    introduce(&[&one, &two], &[]);
-    assert!(why_no_answer(&one, 2).await.contains("certificate"), "they trust different authorities");
-    let (chain, key) = new.issue("node-3.nethical");
-    assert!(one.transport.renew(chain, key, vec![new.certificate.clone()]).is_err(), "it is another node's");
-    let (chain, key) = new.issue("node-1.nethical");
-    one.transport.renew(chain, key, vec![new.certificate.clone()]).expect("its own certificate");
-    for (from, to) in [(&one, 2), (&two, 1)] {
-        while from.call(to, Lane::Decide, b"x", LONG).await.is_err() {}
-    }
-}
-
-#[tokio::test]
 async fn a_certificate_from_the_ca_cannot_impersonate_a_node_whose_key_is_pinned() {
     let authority = Authority::new();
     let one = Node::start(&authority, 1);

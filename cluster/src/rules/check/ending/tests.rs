@@ -42,6 +42,7 @@ fn initial_state() -> ControlState {
             since_ns,
             by,
             lineage,
+            regions: Vec::new(),
         };
         submit(&mut state, ControlCommandV1::PutCredential { credential, ttl_s: 0, replaces: None });
     }

@@ -108,6 +108,7 @@ impl Laptop {
             home: None,
             ttl_s: 0,
             certificate: None,
+            regions: Vec::new(),
         };
         let made = self.admin.call(CreateKey { body }).await?;
         require_acknowledged(&made.ack)?;

@@ -9,7 +9,6 @@ async fn every_member_and_partition_route_calls_the_service() {
     let dry_run = || json!({ "dry_run": true });
     let cases = [
         ("GET", "/v1/members", Value::Null, "ListMembers"),
-        ("POST", "/v1/members", json!({ "region": "eu-west-1" }), "InviteMember region: \"eu-west-1\""),
         ("POST", "/v1/members/2/drain", Value::Null, "DrainMember NodeId(2), body: DryRun { dry_run: false }"),
         ("POST", "/v1/members/2/drain", dry_run(), "DrainMember dry_run: true"),
         ("POST", "/v1/members/2/undrain", json!({}), "UndrainMember dry_run: false"),
@@ -41,7 +40,6 @@ async fn malformed_requests_about_members_never_reach_the_service() {
         ("/v1/members/two/drain", json!({})),
         ("/v1/members/2/leave", json!({ "dryrun": true })),
         ("/v1/members/2/leave", json!({ "dry_run": "yes" })),
-        ("/v1/members", json!({})),
         ("/v1/members/2/replace", json!({})),
         ("/v1/partitions/5/move", json!({ "from": 3 })),
         ("/v1/partitions/5/move", json!({ "to": 4, "form": 3 })),

@@ -1,22 +1,40 @@
-//! Undrains this node after a restart, if `node.undrain_on_start` is set. A *drained* node leads no
-//! partitions, so that it can be stopped. Undraining allows it to lead partitions again.
+//! Drains this node before it stops and undrains it after a restart, if `node.drain_on_stop_s` is set.
+//! A *drained* node leads no partitions, so agents do not wait for an election when it stops.
 //!
-//! A node stays drained across restarts. Orchestrators such as Kubernetes drain a node before each
-//! stop, but do not undrain it when it starts again.
+//! The node acts for itself, so that an orchestrator needs no API key to restart it.
 #![allow(clippy::disallowed_methods, reason = "runs only in a real process, beside its listeners")]
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use nethical_cli::member::led;
 use nethical_cluster::api::Service;
-use nethical_protocol::api::{DryRun, MemberList, UndrainMember};
+use nethical_protocol::api::{DrainMember, DryRun, GetStatus, MemberList, UndrainMember};
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::MemberState;
 
 /// How often to check whether the node is drained.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Drains this node, and waits at most `timeout` until other nodes lead all its partitions. Returns at
+/// once if the cluster refuses the drain, for example because all nodes are stopping.
+pub async fn drain(service: Arc<dyn Service>, node: NodeId, timeout: Duration) {
+    let caller = Arc::new(Caller::internal());
+    let transfer = async {
+        service.call(&caller, DrainMember { node, body: DryRun::default() }).await?;
+        while led(&service.call(&caller, GetStatus {}).await?, node).is_some() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok::<(), Problem>(())
+    };
+    match tokio::time::timeout(timeout, transfer).await {
+        Ok(Ok(())) => tracing::info!("drained this node"),
+        Ok(Err(problem)) => tracing::warn!(%problem, "stopping without a drain"),
+        Err(_) => tracing::warn!("timed out draining this node"),
+    }
+}
 
 /// Waits until the cluster is available, and then undrains this node if it is drained. A node that
 /// is leaving the cluster is not affected.
@@ -48,7 +66,7 @@ fn is_drained(answer: Result<MemberList, Problem>, node: NodeId) -> Option<bool>
             let own = found.members.iter().find(|view| view.member.node == node);
             Some(own.is_some_and(|view| view.member.state == MemberState::Draining))
         }
-        // The node was invited but has not joined yet, or it has left the cluster.
+        // The node is still joining, or it has left the cluster.
         Err(problem) if problem.code == Code::InvalidChange => Some(false),
         Err(_) => None,
     }
@@ -69,6 +87,7 @@ mod tests {
             presumed_dead: false,
             state,
             addresses: Addresses::default(),
+            key_fingerprint: String::new(),
         };
         let view = MemberView { member, reachable: true, replicas: 4, pending_deletions: vec![] };
         Ok(MemberList {

@@ -1,0 +1,82 @@
+//! `nethical node token`: creates, lists and revokes the tokens with which new nodes join a cluster.
+
+use clap::Subcommand;
+
+use nethical_protocol::api::{CreateKey, KeyList, KeySpec, KeyView, ListKeys, RevokeKey, RevokeSpec, TenantQuery};
+use nethical_protocol::control::caller::Role;
+
+use crate::callers::key::report_revocation;
+use crate::connect::endpoint::EndpointArgs;
+use crate::output::{self, Exit, Format, require_acknowledged, stop};
+use crate::when;
+
+/// Create, list and revoke join tokens.
+#[derive(Debug, Subcommand)]
+pub enum TokenCommand {
+    /// Create a join token and print it. The token is shown only once.
+    #[command(after_help = "Any number of nodes can join with one token until it expires. A node that joins receives \
+        the cluster's keys, so protect the token like the admin token.\n\n\
+        Start each new node with NETHICAL_JOIN_TOKEN, NETHICAL_JOIN_ADDRESS (the host of any member), \
+        NETHICAL_NODE_REGION and NETHICAL_NODE_DATA_DIR.\n\n\
+        Example:\n  nethical node token create --region eu-west-1,eu-central-1 --ttl 1h")]
+    Create {
+        /// Comma-separated regions in which nodes may join with the token.
+        #[arg(long = "region", value_name = "REGIONS", required = true, value_delimiter = ',')]
+        regions: Vec<String>,
+        /// Time until the token expires, such as 1h or 30d.
+        #[arg(long, value_parser = when::seconds, value_name = "TIME", default_value = "24h")]
+        ttl: u64,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
+    /// List the valid join tokens, without their secrets.
+    #[command(after_help = "Example:\n  nethical node token list")]
+    List(EndpointArgs),
+    /// Revoke a join token. Nodes that have already joined remain members.
+    #[command(after_help = "Example:\n  nethical node token revoke 4f1c9a27d0e3")]
+    Revoke {
+        /// Id of the token, as shown by `nethical node token list`.
+        id: String,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
+}
+
+/// Runs the command.
+pub async fn run(command: TokenCommand, format: Format) -> anyhow::Result<()> {
+    match command {
+        TokenCommand::Create { regions, ttl, endpoint } => {
+            let made = endpoint.call(CreateKey { body: KeySpec::join_token(regions, ttl) }).await?;
+            format.print(&made, || {
+                let [id, regions, _, expiry] = row(&made.credential);
+                output::remark(&format!(
+                    "join token {id} for {regions} expires at {expiry}; it will not be shown again"
+                ));
+                output::print_line(made.key.as_deref().unwrap_or_default())
+            })?;
+            require_acknowledged(&made.ack)
+        }
+        TokenCommand::List(endpoint) => {
+            let mut found = list_credentials(&endpoint).await?;
+            found.credentials.retain(|one| one.role == Role::Join);
+            let none = "no join tokens; create one with `nethical node token create --region REGION`";
+            format.list(&found, &["ID", "REGIONS", "CREATED BY", "EXPIRES"], found.credentials.iter().map(row), none)
+        }
+        TokenCommand::Revoke { id, endpoint } => {
+            let found = list_credentials(&endpoint).await?;
+            if found.credentials.iter().any(|one| one.id == id && one.role != Role::Join) {
+                return Err(stop(Exit::Usage, format!("{id} is not a join token; use `nethical key revoke`")));
+            }
+            let what = format!("join token {id} revoked");
+            report_revocation(&endpoint.call(RevokeKey { id, query: RevokeSpec::default() }).await?, &what, format)
+        }
+    }
+}
+
+async fn list_credentials(endpoint: &EndpointArgs) -> anyhow::Result<KeyList> {
+    endpoint.call(ListKeys { query: TenantQuery { tenant: None } }).await
+}
+
+fn row(token: &KeyView) -> [String; 4] {
+    row![token.id, token.regions.join(", "), token.by, output::or_dash(token.until_ns.map(when::time))]
+}

@@ -1,0 +1,116 @@
+//! Provisions a node that has no files from `nethical init`. The node either joins a cluster or
+//! creates one, and stores the result in its data directory:
+//!
+//! ```text
+//! DATA/keyring, kek   the node's keys, unless keys.keyring and keys.kek point elsewhere
+//! DATA/ca.pem         the CA certificate, for clients
+//! DATA/node.toml      the node's id, its first peers and the settings that it inherited
+//! ```
+//!
+//! `node.toml` is written last. Until it exists, the next start provisions the node again.
+#![allow(clippy::disallowed_methods, reason = "these files are made before a node runs with them")]
+
+use std::path::Path;
+
+use anyhow::Context;
+
+use nethical_cli::output::{Exit, remark, stop};
+use nethical_os::disk::RealDisk;
+use nethical_protocol::topology::presets::residency_text;
+
+use super::files::{make, random, replace};
+use super::join::{self, NewNode};
+use super::plan::TIMERS_BETWEEN_REGIONS;
+use super::settings::{self, Settings};
+use super::{host, keys};
+use crate::certs;
+use crate::config::provisioned::FILE;
+use crate::config::{NodeConfig, PeerConfig};
+use crate::keyring::EncryptedKeyringFile;
+
+/// Header comment of the generated file.
+const HEAD: &str = "Written when this node first started. Environment variables and flags override these settings.";
+
+/// Joins the cluster at `join.address`, or creates a new cluster if that is not set. `shared` contains
+/// the settings that the nodes of a new cluster have in common.
+///
+/// # Errors
+/// Fails with exit code 3 if the directory belongs to an existing node, or the cluster refuses the node.
+pub async fn provision(config: &NodeConfig, shared: Settings) -> anyhow::Result<()> {
+    let data = &config.data_dir;
+    make(data)?;
+    let disk = RealDisk::new(data).with_context(|| format!("opening the data directory {}", data.display()))?;
+    let _lock = disk.lock().with_context(|| format!("locking the data directory {}", data.display()))?;
+    let keyring_file = open_unused_keyring(config)?;
+
+    let own = host::advertised(config)?;
+    let NewNode { own, peers, mut settings, keyring } = match &config.join_token {
+        Some(token) => join::join(&config.join_addresses.0, token, own).await?,
+        None => create_cluster(config, shared, own)?,
+    };
+    keyring_file.create(&keyring)?;
+    replace(&data.join("ca.pem"), keyring.ca_cert_pem.as_bytes())?;
+    settings.extend(settings::identity(&own));
+    replace(&data.join(FILE), settings::text(HEAD, &settings, &peers).as_bytes())?;
+
+    let cluster = &keyring.cluster;
+    if config.join_token.is_some() {
+        remark(&format!("joined cluster {cluster} as node {}", own.id));
+    } else {
+        let residency = residency_text(&config.residency.regions);
+        remark(&format!(
+            "created cluster {cluster} with residency {residency}. A backup cannot be restored without the files \
+             keyring, kek and {FILE}, so copy them from {} to a safe place",
+            data.display()
+        ));
+    }
+    Ok(())
+}
+
+/// Returns the file for the node's keyring, and creates the key that encrypts it if necessary.
+///
+/// Fails if a node has already run with this data directory or keyring. Its keys must not be replaced.
+fn open_unused_keyring(config: &NodeConfig) -> anyhow::Result<EncryptedKeyringFile> {
+    let in_use = |path: &Path| {
+        let message = format!(
+            "{} belongs to an existing node, but {} is missing; start that node with its configuration file, or \
+             delete its files to add a new node",
+            path.display(),
+            config.data_dir.join(FILE).display()
+        );
+        stop(Exit::Refused, message)
+    };
+    let signs_of_use = ["state", "wal", "config.toml", super::LEFT].map(|name| config.data_dir.join(name));
+    if signs_of_use.iter().any(|path| path.exists()) {
+        return Err(in_use(&config.data_dir));
+    }
+
+    let has_keyring = config.keyring_path.exists();
+    if let Some(path) = config.kek_path.as_ref().filter(|path| !path.exists() && config.kek_command.is_none()) {
+        if has_keyring {
+            return Err(in_use(&config.keyring_path));
+        }
+        replace(path, hex::encode(random::<32>()?).as_bytes())?;
+    }
+    let file = EncryptedKeyringFile::of(config)?;
+    // A node adds its cosigning seed when it first runs. Without a seed, the keyring is left over from
+    // an interrupted first start.
+    if has_keyring && file.read()?.cosigning_seed.is_some() {
+        return Err(in_use(&config.keyring_path));
+    }
+    Ok(file)
+}
+
+fn create_cluster(config: &NodeConfig, shared: Settings, own: PeerConfig) -> anyhow::Result<NewNode> {
+    // Nodes from other regions may join later, and they inherit these timers.
+    let mut settings: Settings = TIMERS_BETWEEN_REGIONS.map(|(path, ms)| (path.to_owned(), ms.to_string())).into();
+    if shared.keys().any(|path| path.starts_with("raft.")) {
+        settings.clear();
+    }
+    settings.extend(shared);
+    settings.extend(settings::of_home(&config.home()));
+    settings.insert("cluster.bootstrap".to_owned(), true.to_string());
+
+    let keyring = keys::for_node(&keys::generate(&config.cluster)?, certs::generate_key()?);
+    Ok(NewNode { peers: vec![own.clone()], own, settings, keyring })
+}

@@ -1,0 +1,149 @@
+//! The lowest configuration layer of a node that provisions itself, which is any node whose
+//! configuration has no `node.id`.
+//!
+//! Such a node keeps its keys in its data directory, and listens on all interfaces by default. Its
+//! identity comes from the file that [`crate::bootstrap::first_start`] writes. Before that file
+//! exists, placeholders stand in for it, so that all other settings can be validated first.
+#![allow(clippy::disallowed_methods, reason = "configuration files are read before there is an `Env` to read them by")]
+
+use std::path::{Path, PathBuf};
+
+use nethical_protocol::topology::presets::ANYWHERE;
+
+use super::file::{Content, RawPeer, Setting};
+use super::{ConfigProblem, Origin, Severity, keys};
+use crate::bootstrap::host;
+use crate::bootstrap::plan::PORTS;
+
+/// Name of the file in the data directory that stores the node's identity.
+pub const FILE: &str = "node.toml";
+
+/// Where the identity of a node comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Provisioning {
+    /// The configuration contains the node's id, as the files from `nethical init` do.
+    Configured,
+    /// The node has not created or joined a cluster yet.
+    Pending,
+    /// The node has provisioned itself at an earlier start.
+    Done,
+}
+
+/// Adds the lowest layer to `content`, which contains all other layers. `read` parses a TOML file.
+pub(super) fn add_layer(content: &mut Content, read: impl FnOnce(&Path) -> Content) -> Provisioning {
+    if value_of(content, "node.id").is_some() || !content.peers.is_empty() {
+        return Provisioning::Configured;
+    }
+
+    let data_dir = PathBuf::from(value_of(content, "node.data_dir").unwrap_or_default());
+    let file = data_dir.join(FILE);
+    let provisioning = if file.exists() { Provisioning::Done } else { Provisioning::Pending };
+    let mut layer = if provisioning == Provisioning::Done { read(&file) } else { placeholders(content) };
+    let stored_peers = if provisioning == Provisioning::Done { layer.peers.as_slice() } else { &[] };
+    layer.settings.extend(defaults(content, stored_peers, &data_dir));
+
+    content.settings.splice(..0, layer.settings);
+    content.problems.extend(layer.problems);
+    content.peers = layer.peers;
+    provisioning
+}
+
+/// Returns the default locations of the keys and the default listen addresses.
+fn defaults(content: &Content, stored_peers: &[RawPeer], data_dir: &Path) -> [Setting; 5] {
+    // Listen only on loopback if the node or the cluster that it joins is on loopback.
+    let joined_at = value_of(content, "join.address").and_then(|list| host::parse_addresses(list).ok()?.pop());
+    let stored_peer = stored_peers.iter().flat_map(|peer| &peer.fields).find(|(name, ..)| name == "peer");
+    let address = stored_peer.map(|(_, address, _)| address.clone()).or(joined_at).unwrap_or_default();
+    let cluster_host = host::split(&address).map(|(host, _)| host);
+    let own_host = value_of(content, "node.host").or(cluster_host).unwrap_or_default();
+    let [http, quic, peer] = PORTS.map(|port| host::listen(&host::with_port(own_host, port)));
+
+    let in_data_dir = |name: &str| data_dir.join(name).display().to_string();
+    [
+        built_in("keys.keyring", in_data_dir("keyring")),
+        built_in("keys.kek", in_data_dir("kek")),
+        built_in("listen.http", http),
+        built_in("listen.quic", quic),
+        built_in("listen.peer", peer),
+    ]
+}
+
+/// Returns the identity of the first node of a new cluster, and checks the settings that a first
+/// start needs.
+fn placeholders(content: &Content) -> Content {
+    let is_set = |path| value_of(content, path).is_some();
+    let missing = match (is_set("join.address"), is_set("join.token")) {
+        (true, false) => Some("join.address needs a join token: set $NETHICAL_JOIN_TOKEN"),
+        (false, true) => Some("join.token needs the address of a member: set $NETHICAL_JOIN_ADDRESS"),
+        (false, false) if !is_set("listener.admin_token") => Some(
+            "to create a cluster, set $NETHICAL_LISTENER_ADMIN_TOKEN to at least 24 random characters. To join a \
+             cluster, set $NETHICAL_JOIN_ADDRESS and $NETHICAL_JOIN_TOKEN",
+        ),
+        _ => None,
+    };
+
+    let region = value_of(content, "node.region").filter(|region| keys::fault(keys::Kind::Region, region).is_none());
+    let zone = value_of(content, "node.zone").filter(|zone| keys::fault(keys::Kind::Zone, zone).is_none());
+    let fields = [
+        ("id", "1"),
+        ("region", region.unwrap_or("unknown")),
+        ("zone", zone.unwrap_or_default()),
+        ("peer", "localhost:9100"),
+        ("http", "localhost:8000"),
+        ("quic", "localhost:9000"),
+    ];
+    let fields = fields.map(|(name, value)| (name.to_owned(), value.to_owned(), Origin::built_in())).into();
+    let settings = [("cluster.name", "nethical"), ("node.id", "1"), ("home.residency", ANYWHERE)];
+    Content {
+        settings: settings.map(|(path, value)| built_in(path, value.to_owned())).into(),
+        peers: vec![RawPeer { fields, origin: Origin::built_in() }],
+        problems: missing
+            .map(|message| ConfigProblem::at(Severity::Error, &Origin::named(""), message))
+            .into_iter()
+            .collect(),
+    }
+}
+
+fn value_of<'a>(content: &'a Content, path: &str) -> Option<&'a str> {
+    content.settings.iter().rev().find(|setting| setting.key.path == path).map(|setting| setting.value.as_str())
+}
+
+fn built_in(path: &str, value: String) -> Setting {
+    Setting { key: keys::key(path).expect("the setting exists"), value, origin: Origin::built_in() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Layers;
+    use crate::config::load::Loaded;
+
+    const ADMIN_TOKEN: (&str, &str) = ("NETHICAL_LISTENER_ADMIN_TOKEN", "0123456789abcdef0123456789abcdef");
+
+    fn load(more: &[(&str, &str)]) -> Loaded {
+        let required = [("NETHICAL_NODE_REGION", "eu-west-1"), ("NETHICAL_NODE_DATA_DIR", "/nonexistent")];
+        let environment = required.iter().chain(more).map(|(name, value)| (name.to_string(), value.to_string()));
+        Layers { environment: environment.collect(), ..Layers::default() }.load()
+    }
+
+    #[test]
+    fn a_new_node_needs_an_admin_token_or_both_join_settings() {
+        let token = format!("nthj_a_b_{}", "07".repeat(32));
+        let address = ("NETHICAL_JOIN_ADDRESS", "n1.example.org");
+        let token = ("NETHICAL_JOIN_TOKEN", token.as_str());
+        for valid in [&[ADMIN_TOKEN][..], &[address, token]] {
+            let loaded = load(valid);
+            assert!(loaded.config.is_some() && loaded.provisioning == Provisioning::Pending, "{:?}", loaded.problems);
+        }
+        for invalid in [&[][..], &[address], &[token, ADMIN_TOKEN], &[address, ("NETHICAL_JOIN_TOKEN", "nthj_a")]] {
+            assert!(load(invalid).config.is_none(), "{invalid:?}");
+        }
+    }
+
+    #[test]
+    fn a_new_node_listens_on_all_interfaces_unless_its_host_is_loopback() {
+        let listen = |more: &[(&str, &str)]| load(more).config.expect("valid").http_listen.to_string();
+        assert_eq!(listen(&[ADMIN_TOKEN]), "[::]:8000");
+        assert_eq!(listen(&[ADMIN_TOKEN, ("NETHICAL_NODE_HOST", "127.0.0.7")]), "127.0.0.7:8000");
+    }
+}

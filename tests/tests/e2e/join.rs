@@ -1,0 +1,95 @@
+//! Tests nodes that start from environment variables alone, and join with a token.
+
+use nethical_tests::machines::Machines;
+
+const HEALTHY: &str = r#""condition": "healthy""#;
+
+/// Returns the variables of a node whose data directory is `name`.
+fn variables(name: &str, host: &str, region: &str) -> String {
+    format!("NETHICAL_NODE_DATA_DIR={name} NETHICAL_NODE_HOST={host} NETHICAL_NODE_REGION={region}")
+}
+
+/// Starts a cluster of one node, `n1`, and points the commands at it. Returns its host.
+fn create(machines: &mut Machines, more: &str) -> String {
+    let host = Machines::new_host();
+    machines.set("NETHICAL_TOKEN", "0123456789abcdef0123456789abcdef");
+    machines.set("NETHICAL_ENDPOINT", format!("http://{host}:8000"));
+    let own = variables("n1", &host, "eu-west-1");
+    machines.start_with("n1", &format!("{own} NETHICAL_LISTENER_ADMIN_TOKEN=$NETHICAL_TOKEN {more}"));
+    machines.until("nethical status -o json", HEALTHY);
+    host
+}
+
+#[test]
+fn nodes_join_concurrently_with_one_token_and_restart_without_it() {
+    let mut machines = Machines::take();
+    let first = create(&mut machines, "NETHICAL_CLUSTER_REPLACE_AFTER_S=77");
+    machines.ok("nethical tenant put shop && nethical node token create --region eu-west-1 >token");
+    let hosts = [("n2", Machines::new_host()), ("n3", Machines::new_host())];
+    for (name, host) in &hosts {
+        let own = variables(name, host, "eu-west-1");
+        machines.start_with(name, &format!("{own} NETHICAL_JOIN_ADDRESS={first} NETHICAL_JOIN_TOKEN=$(cat token)"));
+    }
+    machines.until("nethical status", "survives any one node");
+    assert_eq!(machines.ok("grep -h '^replace_after_s' n[23]/node.toml"), "replace_after_s = 77\n".repeat(2));
+    assert_eq!(machines.run("grep -r -e $NETHICAL_TOKEN -e $(cat token) n1 n2 n3").0, 1, "no node stores a token");
+    let members = machines.json("nethical node list")["members"].clone();
+    assert!((0..3).all(|at| members[at]["key_fingerprint"].as_str().is_some_and(|key| key.len() == 64)), "{members}");
+
+    // The node comes back at a new address, as a container may.
+    machines.kill("n2");
+    let moved = Machines::new_host();
+    machines.start_with("n2", &variables("n2", &moved, "eu-west-1"));
+    machines.until("nethical node list", &format!("{moved}:8000"));
+    machines.until(&format!("nethical tenant list --endpoint http://{moved}:8000"), "shop");
+    assert_eq!(machines.json("nethical node list")["members"].as_array().map(Vec::len), Some(3));
+}
+
+#[test]
+fn an_invalid_token_is_rejected_before_anything_changes() {
+    let mut machines = Machines::take();
+    let first = create(&mut machines, "");
+    machines.ok("nethical node token create --region eu-west-1 --ttl 1s >expired");
+    machines.ok("nethical node token create --region us-east-1 >abroad");
+    machines.ok("nethical node token create --region eu-west-1 >revoked");
+    machines.ok("nethical node token revoke $(cut -d_ -f2 revoked)");
+    machines.ok(&format!("echo $(cut -d_ -f1-3 abroad)_{} >foreign", "07".repeat(32)));
+    machines.until("nethical node token list | grep -c $(cut -d_ -f2 expired)", "0");
+    assert_ne!(machines.run("nethical auth whoami --token $(cat abroad)").0, 0, "a join token is no API key");
+
+    let own = variables("n2", &Machines::new_host(), "eu-west-1");
+    for (file, reason) in [
+        ("expired", "has expired"),
+        ("abroad", "allows nodes in us-east-1, but not in eu-west-1"),
+        ("revoked", "is unknown or revoked"),
+        ("foreign", "is for another cluster"),
+    ] {
+        let join = format!("NETHICAL_JOIN_ADDRESS={first} NETHICAL_JOIN_TOKEN=$(cat {file})");
+        let (code, printed) = machines.run(&format!("env {own} {join} \"$BINARY\" node"));
+        assert!(code == 3 && printed.contains(reason), "{file}: {code}: {printed}");
+    }
+    assert_eq!(machines.json("nethical node list")["members"].as_array().map(Vec::len), Some(1));
+    assert!(!machines.path("n2/keyring").exists());
+
+    // A node that has lost only `node.toml` must not replace its keys.
+    machines.kill("n1");
+    let own = variables("n1", &first, "eu-west-1");
+    let restart = format!("rm n1/node.toml; env {own} NETHICAL_LISTENER_ADMIN_TOKEN=$NETHICAL_TOKEN \"$BINARY\" node");
+    let (code, printed) = machines.run(&restart);
+    assert!(code == 3 && printed.contains("belongs to an existing node"), "{printed}");
+}
+
+#[test]
+#[ignore = "slow: waits until a certificate has expired"]
+fn slow_the_server_certificate_is_renewed_under_load() {
+    let mut machines = Machines::take();
+    let host = create(&mut machines, "NETHICAL_TLS_LIFETIME_S=30");
+    machines.kill("n1");
+    machines.set("NETHICAL_ENDPOINT", format!("https://{host}:8000"));
+    machines.set("NETHICAL_CA", "n1/ca.pem");
+    machines.start_with("n1", &format!("{} NETHICAL_TLS_HTTP=true", variables("n1", &host, "eu-west-1")));
+    machines.until("nethical status -o json", HEALTHY);
+
+    machines.load("--rps 50 --duration 35");
+    machines.ok("nethical status && grep 'renewed the TLS certificates' n1.log");
+}
