@@ -1,4 +1,5 @@
-# Builds a minimal image with the nethical binary. Run this from the repository root:
+# Builds a minimal image with the nethical binary and the Kubernetes operator.
+# Run this from the repository root:
 #     docker build -f deploy/Dockerfile -t nethical .
 FROM node:22-bookworm-slim AS node
 
@@ -11,6 +12,7 @@ COPY . .
 # Generate the command reference, which the binary also embeds.
 RUN cargo run --locked --package nethical-node --example commands
 RUN cargo build --profile dist --locked --no-default-features && strip target/dist/nethical
+RUN cargo install --locked --path deploy/operator --root /opt/operator && strip /opt/operator/bin/nethical-operator
 
 FROM debian:bookworm-slim
 # Nodes use the system's CA certificates to connect to object stores, identity providers and
@@ -18,6 +20,7 @@ FROM debian:bookworm-slim
 RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
 RUN useradd --system --uid 10001 --home-dir /var/lib/nethical --create-home nethical
 COPY --from=build /src/target/dist/nethical /usr/local/bin/nethical
+COPY --from=build /opt/operator/bin/nethical-operator /usr/local/bin/nethical-operator
 COPY config /usr/share/nethical/config
 USER nethical
 WORKDIR /var/lib/nethical

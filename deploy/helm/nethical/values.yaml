@@ -8,25 +8,40 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# The id of the first node in this release, and the number of nodes. Ids are consecutive, and the
-# pod NAME-4 runs node 4.
-first: 1
+# Required. The region of the nodes, as passed to `nethical init`.
+region: ""
+
+# Whether each node takes its availability zone from its pod's label topology.kubernetes.io/zone. See
+# "Zones" in README.md. This cannot be changed later.
+zones: false
+
+# The number of nodes. With autoscaling, this is the minimum.
 nodes: 3
 
-# Set this only when you add another release to an existing cluster. It is the name of the cluster's
-# first release, which must be in the same namespace. That release owns the client service and the
-# PodDisruptionBudget, and both then include this release's pods.
-partOf: ""
+# Kubernetes rejects every attempt to scale below this number. Set it to the number of replicas of each
+# partition, or to 1 for a test cluster.
+minNodes: 3
 
-# Set this to true for the first installation, and back to false once the cluster is running.
-# Otherwise, nodes that have lost all their disks could silently create a new, empty cluster.
-bootstrap: false
+# A HorizontalPodAutoscaler. See "Scale the cluster" in README.md.
+autoscaling:
+  enabled: false
+  maxNodes: 20
+  # Target CPU usage, as a percentage of resources.requests.cpu. 0 disables this target.
+  cpuPercent: 70
+  # Target for the custom metric nethical_queue_depth per pod. 0 disables this target.
+  queueDepth: 0
+  scaleDownAfterSeconds: 1800
+
+# The DNS domain at which nodes reach the pods. Defaults to RELEASE-peers.
+domain: ""
+
+# Host names for the nodes' certificates, in addition to those of the client service.
+names: []
 
 # Whether the nodes serve HTTP over TLS. Disable this only if a service mesh encrypts the traffic.
 tls: true
 
-# Name of the secret that contains the files of all nodes. Defaults to the name of the cluster's
-# first release.
+# Name of the secret that contains the files from `nethical init`. Defaults to the release's name.
 secret: ""
 
 # Settings for all nodes, such as `raft.heartbeat_ms: 500`. See config/reference.toml.
@@ -42,8 +57,8 @@ volumeMounts: []
 
 # The identity that the pods use to access object stores. See "Object stores" in README.md.
 serviceAccount:
-  # Name of an existing service account. If empty, the cluster's first release creates an account
-  # with the name of that release.
+  # Name of an existing service account. If empty, the chart creates an account with the name of the
+  # release.
   existing: ""
   annotations: {}
 podLabels: {}
@@ -55,10 +70,6 @@ storage:
   size: 200Gi
   # Storage class. If empty, the Kubernetes cluster's default class is used.
   className: ""
-  # One storage class per zone, in the same order as `nethical init --zone`. Use this instead of
-  # className. The classes are assigned to this release's nodes round-robin, which keeps each pod in
-  # its node's zone.
-  zoneClassNames: []
 
 # Memory usage grows with load. See "Performance" in docs/operations/administration.md. There is no
 # CPU limit, because CPU throttling would delay Raft heartbeats.

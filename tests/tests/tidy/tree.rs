@@ -11,9 +11,10 @@ pub const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// Top-level directories that contain no source files: Git data, build output and the data of
 /// `nethical dev`.
-const SKIPPED: [&str; 5] = [".git", "target", "target-sim", "dev-data", "nethical-data"];
-/// Directories that Python and JavaScript tools generate. They are skipped at any depth.
-const WRITTEN: [&str; 6] = ["node_modules", "dist", ".staging", "__pycache__", ".pytest_cache", ".mypy_cache"];
+const SKIPPED: [&str; 4] = [".git", "target-sim", "dev-data", "nethical-data"];
+/// Directories that build tools generate. They are skipped at any depth.
+const WRITTEN: [&str; 7] =
+    ["target", "node_modules", "dist", ".staging", "__pycache__", ".pytest_cache", ".mypy_cache"];
 /// Maximum directory depth, as a safeguard against symbolic link loops.
 const DEPTH_MAX: usize = 12;
 

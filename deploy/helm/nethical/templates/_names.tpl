@@ -4,15 +4,9 @@ app.kubernetes.io/name: nethical
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 
-{{/* Name of the cluster's first release, which owns the resources that all releases share. */}}
-{{- define "nethical.cluster" -}}
-{{ .Values.partOf | default .Release.Name }}
-{{- end }}
-
-{{/* Selector labels for the pods of all releases in a cluster. */}}
-{{- define "nethical.clusterSelector" -}}
-app.kubernetes.io/name: nethical
-app.kubernetes.io/part-of: {{ include "nethical.cluster" . }}
+{{/* DNS domain of the pods. */}}
+{{- define "nethical.domain" -}}
+{{ .Values.domain | default (printf "%s-peers" .Release.Name) }}
 {{- end }}
 
 {{/* Common labels for the resources in this release. */}}
@@ -23,14 +17,14 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 
-{{/* Name of the secret that contains the files of all nodes. */}}
+{{/* Name of the secret that contains the files from `nethical init`. */}}
 {{- define "nethical.secret" -}}
-{{ .Values.secret | default (include "nethical.cluster" .) }}
+{{ .Values.secret | default .Release.Name }}
 {{- end }}
 
-{{/* Name of the service account that all pods in a cluster use. */}}
+{{/* Name of the service account of the nodes. */}}
 {{- define "nethical.account" -}}
-{{ .Values.serviceAccount.existing | default (include "nethical.cluster" .) }}
+{{ .Values.serviceAccount.existing | default .Release.Name }}
 {{- end }}
 
 {{/* URL scheme of the nodes' HTTP listeners. */}}

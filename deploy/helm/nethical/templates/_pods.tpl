@@ -1,7 +1,5 @@
 {{/* Pod spec fields that all pods share. */}}
 {{- define "nethical.pod" -}}
-serviceAccountName: {{ include "nethical.account" . }}
-automountServiceAccountToken: false
 # Service links would add variables such as NETHICAL_PORT, which a node would mistake for settings.
 enableServiceLinks: false
 {{- with .Values.image.pullSecrets }}

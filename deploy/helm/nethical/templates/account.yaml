@@ -1,4 +1,4 @@
-{{- if not (or .Values.partOf .Values.serviceAccount.existing) }}
+{{- if not .Values.serviceAccount.existing }}
 # The identity that the pods use to access object stores. It has no Kubernetes permissions.
 apiVersion: v1
 kind: ServiceAccount

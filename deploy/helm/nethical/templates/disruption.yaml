@@ -1,4 +1,3 @@
-{{- if not .Values.partOf }}
 # Allows only one of the cluster's pods to be evicted at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -8,5 +7,4 @@ metadata:
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {{- include "nethical.clusterSelector" . | nindent 6 }}
-{{- end }}
+    matchLabels: {{- include "nethical.selector" . | nindent 6 }}

@@ -26,10 +26,9 @@ spec:
         - { port: health, protocol: TCP }
       {{- with .Values.networkPolicy.clients }}
       from:
-        # `nethical node drain --wait` runs in the pod and also contacts the other nodes.
         - podSelector:
             matchLabels:
-              app.kubernetes.io/name: nethical
+              app.kubernetes.io/name: nethical-operator
         {{- toYaml . | nindent 8 }}
       {{- end }}
 {{- end }}

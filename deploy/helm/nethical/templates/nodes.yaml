@@ -6,10 +6,9 @@ metadata:
   labels: {{- include "nethical.labels" . | nindent 4 }}
 spec:
   serviceName: {{ .Release.Name }}-peers
-  replicas: {{ int .Values.nodes }}
-  # Each pod's ordinal is its node id.
+  # The number of replicas is omitted, because the operator sets it. A new StatefulSet has one pod.
   ordinals:
-    start: {{ int .Values.first }}
+    start: 1
   # Nodes need each other to become ready, so they must start in parallel.
   podManagementPolicy: Parallel
   # Give a restarted node time to undrain itself before the next node is drained.
@@ -21,11 +20,12 @@ spec:
       # Omit version labels, so that a new chart version alone does not restart the nodes.
       labels:
         {{- include "nethical.selector" . | nindent 8 }}
-        app.kubernetes.io/part-of: {{ include "nethical.cluster" . }}
         {{- with .Values.podLabels }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
+      serviceAccountName: {{ include "nethical.account" . }}
+      automountServiceAccountToken: false
       {{- include "nethical.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: {{ add .Values.drainSeconds 30 }}
       topologySpreadConstraints:
@@ -33,67 +33,74 @@ spec:
           maxSkew: 1
           whenUnsatisfiable: {{ .Values.spread.zones }}
           labelSelector:
-            matchLabels: {{- include "nethical.clusterSelector" . | nindent 14 }}
+            matchLabels: {{- include "nethical.selector" . | nindent 14 }}
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: {{ .Values.spread.machines }}
           labelSelector:
-            matchLabels: {{- include "nethical.clusterSelector" . | nindent 14 }}
+            matchLabels: {{- include "nethical.selector" . | nindent 14 }}
       initContainers:
-        # A node overwrites its keyring, so it needs a writable copy of the file from the secret.
-        - name: keyring
+        # Gives the first pod the files from `nethical init`, unless the operator has already seen the
+        # cluster running. All other pods, and a first pod that has lost its volume, join with a token.
+        - name: bootstrap
           image: &image {{ include "nethical.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [sh, -ec]
           args:
             - |
+              {{- if .Values.zones }}
+              test -n "$ZONE" || { echo "the pod has no label topology.kubernetes.io/zone" >&2; exit 1; }
+              {{- end }}
               cd /var/lib/nethical
-              test -e keyring || { install -m 600 "/etc/nethical/node-$ID.keyring" new && mv new keyring; }
+              if [ "$POD" != {{ .Release.Name }}-1 ] || [ -e node.toml ] || [ -n "$BOOTSTRAPPED" ]; then exit 0; fi
+              install -m 600 /etc/nethical/keyring /etc/nethical/kek .
+              sed "s/^zone = .*/zone = \"$ZONE\"/" /etc/nethical/config.toml >new
+              sync keyring kek new
+              mv new node.toml
           env:
-            - &id
-              name: ID
+            - &pod
+              name: POD
               valueFrom:
-                fieldRef:
-                  fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
+                fieldRef: { fieldPath: metadata.name }
+            {{- if .Values.zones }}
+            - name: ZONE
+              valueFrom: &zone
+                fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
+            {{- end }}
+            - name: BOOTSTRAPPED
+              valueFrom:
+                secretKeyRef: { name: {{ .Release.Name }}-join, key: bootstrapped, optional: true }
           resources:
             requests: { cpu: 10m, memory: 16Mi }
             limits: { memory: 64Mi }
           securityContext: {{- include "nethical.locked" . | nindent 12 }}
-          volumeMounts: &mounts
-            - name: files
-              mountPath: /etc/nethical
-              readOnly: true
-            - name: data
-              mountPath: /var/lib/nethical
-            {{- with .Values.volumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+          volumeMounts:
+            - { name: files, mountPath: /etc/nethical, readOnly: true }
+            - { name: data, mountPath: /var/lib/nethical }
       containers:
         - name: node
           image: *image
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          args: [node, --config, /etc/nethical/node-$(ID).config.toml]
+          command: [nethical, node]
           env:
-            - *id
-            - { name: NETHICAL_NODE_DATA_DIR, value: /var/lib/nethical/data }
-            # The preStop hook drains the node, and that state persists across a restart.
-            - { name: NETHICAL_NODE_UNDRAIN_ON_START, value: "true" }
+            - *pod
+            - { name: NETHICAL_NODE_DATA_DIR, value: /var/lib/nethical }
+            - { name: NETHICAL_NODE_HOST, value: "$(POD).{{ include "nethical.domain" . }}" }
+            - { name: NETHICAL_NODE_REGION, value: {{ .Values.region | quote }} }
+            {{- if .Values.zones }}
+            - { name: NETHICAL_NODE_ZONE, valueFrom: *zone }
+            {{- end }}
+            - { name: NETHICAL_NODE_DRAIN_ON_STOP_S, value: {{ int .Values.drainSeconds | quote }} }
+            - { name: NETHICAL_JOIN_ADDRESS, value: {{ .Release.Name }}-join }
+            # The operator provides a token only while a pod needs one.
+            - name: NETHICAL_JOIN_TOKEN
+              valueFrom:
+                secretKeyRef: { name: {{ .Release.Name }}-join, key: token, optional: true }
             # Use a separate port, so that client traffic cannot delay probes.
             - { name: NETHICAL_LISTEN_HEALTH, value: "[::]:8080" }
-            - { name: NETHICAL_CLUSTER_BOOTSTRAP, value: {{ .Values.bootstrap | quote }} }
             - { name: NETHICAL_TLS_HTTP, value: {{ .Values.tls | quote }} }
-            - { name: NETHICAL_TLS_CA, value: /etc/nethical/node-$(ID).ca.pem }
-            - { name: NETHICAL_TLS_CERT, value: /etc/nethical/node-$(ID).cert.pem }
-            - { name: NETHICAL_TLS_KEY, value: /etc/nethical/node-$(ID).key.pem }
-            - { name: NETHICAL_KEYS_KEK, value: /etc/nethical/node-$(ID).kek }
-            - { name: NETHICAL_KEYS_KEYRING, value: /var/lib/nethical/keyring }
+            - { name: NETHICAL_TLS_NAMES, value: {{ prepend .Values.names (printf "%s,%s.%s.svc" .Release.Name .Release.Name .Release.Namespace) | join "," | quote }} }
             {{- include "nethical.settings" . | trim | nindent 12 }}
-            # These variables configure CLI commands in the container, such as the preStop hook.
-            - { name: NETHICAL_ENDPOINT, value: "{{ include "nethical.scheme" . }}://127.0.0.1:8000" }
-            - { name: NETHICAL_CA, value: /etc/nethical/node-$(ID).ca.pem }
-            - name: NETHICAL_TOKEN
-              valueFrom:
-                secretKeyRef: { name: {{ $secret }}, key: admin-token }
             {{- with .Values.env }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -116,18 +123,23 @@ spec:
             httpGet: { path: /readyz, port: health }
             periodSeconds: 5
             timeoutSeconds: 3
-          lifecycle:
-            preStop:
-              exec:
-                command: [sh, -c, 'exec nethical node drain "$ID" --wait={{ int .Values.drainSeconds }}s']
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext: {{- include "nethical.locked" . | nindent 12 }}
-          volumeMounts: *mounts
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/nethical }
+            {{- with .Values.volumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: files
           secret:
             secretName: {{ $secret }}
             defaultMode: 0440
+            optional: true
+            items:
+              {{- range list "config.toml" "kek" "keyring" }}
+              - { key: {{ . }}, path: {{ . }} }
+              {{- end }}
         {{- with .Values.volumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}

@@ -1,5 +1,4 @@
-{{- if not .Values.partOf }}
-# The service for clients. It routes to the ready nodes of all releases in the cluster.
+# The service for clients. It routes to the ready nodes.
 apiVersion: v1
 kind: Service
 metadata:
@@ -11,11 +10,23 @@ metadata:
 spec:
   type: {{ .Values.service.type }}
   ipFamilyPolicy: PreferDualStack
-  selector: {{- include "nethical.clusterSelector" . | nindent 4 }}
+  selector: {{- include "nethical.selector" . | nindent 4 }}
   ports:
     - { name: http, port: 8000, targetPort: http }
     - { name: quic, port: 9000, targetPort: quic, protocol: UDP }
-{{- end }}
+---
+# The headless service through which new nodes find a ready member.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-join
+  labels: {{- include "nethical.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  ipFamilyPolicy: PreferDualStack
+  selector: {{- include "nethical.selector" . | nindent 4 }}
+  ports:
+    - { name: peer, port: 9100, targetPort: peer, protocol: UDP }
 ---
 # The headless service that gives each pod a DNS name, for other nodes and for Prometheus. It
 # includes pods that are not ready, because nodes must find each other to become ready.

@@ -1,4 +1,4 @@
-{{- if and .Values.backupVerify.enabled (not .Values.partOf) }}
+{{- if .Values.backupVerify.enabled }}
 {{- $verify := .Values.backupVerify }}
 # Verifies the backup using only the files in the secret, as a restore would. The job does not need
 # a running node or a node's volume.
@@ -27,6 +27,8 @@ spec:
             {{- end }}
         spec:
           restartPolicy: Never
+          serviceAccountName: {{ include "nethical.account" . }}
+          automountServiceAccountToken: false
           {{- include "nethical.pod" . | nindent 10 }}
           containers:
             - name: verify
@@ -48,14 +50,14 @@ spec:
                 {{- toYaml . | nindent 16 }}
                 {{- end }}
           volumes:
-            # The configuration and keys of this release's first node.
+            # The configuration and keys of the first node.
             - name: files
               secret:
                 secretName: {{ include "nethical.secret" . }}
                 defaultMode: 0440
                 items:
-                  {{- range list "config.toml" "ca.pem" "cert.pem" "key.pem" "kek" "keyring" }}
-                  - { key: node-{{ int $.Values.first }}.{{ . }}, path: {{ . }} }
+                  {{- range list "config.toml" "kek" "keyring" }}
+                  - { key: {{ . }}, path: {{ . }} }
                   {{- end }}
             - name: scratch
               emptyDir: { sizeLimit: {{ $verify.scratchSize }} }

@@ -1,0 +1,258 @@
+//! Runs one round: reads Kubernetes and the cluster, performs the planned steps, and reports the status.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams, Preconditions};
+use kube::{Api, Resource, ResourceExt};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::nethical::{self, Member};
+use crate::plan::{Observed, Step, plan};
+use crate::resource::{NethicalCluster, Status};
+
+/// The annotation of a claim that names the node whose data it contains.
+const NODE_ANNOTATION: &str = "nethical.io/node";
+/// The annotation of the join secret that describes its token, as a [`TokenInfo`] in JSON.
+const TOKEN_ANNOTATION: &str = "nethical.io/join-token";
+/// Lifetime of a join token.
+const TOKEN_TTL: Duration = Duration::from_secs(15 * 60);
+/// Interval between rounds while the cluster is changing.
+const BUSY_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between rounds otherwise. A change to the custom resource starts a round immediately.
+const IDLE_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Serialize, Deserialize)]
+struct TokenInfo {
+    id: String,
+    /// Expiry time in Unix seconds.
+    expires: i64,
+}
+
+/// The clients for the resources of one release.
+pub struct Reconciler {
+    /// The API of the custom resource.
+    pub clusters: Api<NethicalCluster>,
+    name: String,
+    sets: Api<StatefulSet>,
+    pods: Api<Pod>,
+    claims: Api<PersistentVolumeClaim>,
+    secrets: Api<Secret>,
+    nethical: nethical::Client,
+}
+
+impl Reconciler {
+    /// Creates the clients for the release `name` in the operator's own namespace.
+    pub fn new(name: String, kubernetes: &kube::Client, nethical: nethical::Client) -> Self {
+        Self {
+            clusters: Api::default_namespaced(kubernetes.clone()),
+            name,
+            sets: Api::default_namespaced(kubernetes.clone()),
+            pods: Api::default_namespaced(kubernetes.clone()),
+            claims: Api::default_namespaced(kubernetes.clone()),
+            secrets: Api::default_namespaced(kubernetes.clone()),
+            nethical,
+        }
+    }
+
+    /// Runs one round, and returns the time until the next one. A failed step is reported in the status.
+    ///
+    /// # Errors
+    /// Fails if the Kubernetes objects cannot be read, or if the status cannot be written.
+    pub async fn reconcile(&self, cluster: &NethicalCluster) -> kube::Result<Duration> {
+        let secret = self.secrets.get_opt(&self.secret_name()).await?;
+        let token: Option<TokenInfo> =
+            secret.as_ref().and_then(|secret| serde_json::from_str(secret.annotations().get(TOKEN_ANNOTATION)?).ok());
+        let seconds_left = |token: &TokenInfo| u64::try_from(token.expires - Timestamp::now().as_second()).unwrap_or(0);
+        let mut observed = Observed {
+            desired: cluster.spec.replicas,
+            size: self.size().await?,
+            ready: self.ready_pods().await?,
+            claims: self.annotated_claims().await?,
+            members: None,
+            token: token.as_ref().map(seconds_left).map(Duration::from_secs),
+        };
+        let mut failure = None;
+        match self.nethical.members().await {
+            Ok(members) => observed.members = Some(self.with_ordinals(members, &cluster.spec.domain)),
+            Err(error) => failure = Some(("Unavailable", format!("cannot list the members: {error:#}"))),
+        }
+
+        let mut plan = plan(&observed);
+        // The secret also marks the cluster as bootstrapped, so it must exist even if no pod has to join.
+        if secret.is_none() && observed.members.is_some() && !plan.steps.contains(&Step::CreateToken) {
+            plan.steps.insert(0, Step::RevokeToken);
+        }
+        for step in &plan.steps {
+            if let Err(error) = self.perform(*step, cluster, token.as_ref()).await {
+                failure = Some(("Blocked", format!("{error:#}")));
+                break;
+            }
+            tracing::info!(?step, "performed a step");
+        }
+
+        let is_settled = plan.steps.is_empty() && plan.waiting_for.is_empty();
+        let (reason, message) = match failure {
+            Some(failure) => failure,
+            None if is_settled => ("Scaled", format!("{} nodes are ready", observed.desired)),
+            None if plan.waiting_for.is_empty() => ("Scaling", "finishing".to_owned()),
+            None => {
+                ("Scaling", format!("waiting for {}", plan.waiting_for[..plan.waiting_for.len().min(3)].join(", ")))
+            }
+        };
+        self.report(cluster, &observed, reason, message).await?;
+        Ok(if matches!(reason, "Scaled" | "Blocked") { IDLE_INTERVAL } else { BUSY_INTERVAL })
+    }
+
+    fn secret_name(&self) -> String {
+        format!("{}-join", self.name)
+    }
+
+    fn selector(&self) -> String {
+        format!("app.kubernetes.io/name=nethical,app.kubernetes.io/instance={}", self.name)
+    }
+
+    /// Returns the ordinal in the name of one of this release's pods.
+    fn ordinal(&self, pod: &str) -> Option<u32> {
+        pod.strip_prefix(&self.name)?.strip_prefix('-')?.parse().ok()
+    }
+
+    fn claim_name(&self, ordinal: u32) -> String {
+        format!("data-{}-{ordinal}", self.name)
+    }
+
+    async fn size(&self) -> kube::Result<u32> {
+        let scale = self.sets.get_scale(&self.name).await?;
+        Ok(scale.spec.and_then(|spec| spec.replicas).unwrap_or(0).unsigned_abs())
+    }
+
+    async fn ready_pods(&self) -> kube::Result<BTreeSet<u32>> {
+        let is_ready = |pod: &&Pod| {
+            let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+            pod.meta().deletion_timestamp.is_none()
+                && conditions.any(|one| one.type_ == "Ready" && one.status == "True")
+        };
+        let pods = self.pods.list(&ListParams::default().labels(&self.selector())).await?;
+        Ok(pods.iter().filter(is_ready).filter_map(|pod| self.ordinal(&pod.name_any())).collect())
+    }
+
+    async fn annotated_claims(&self) -> kube::Result<BTreeMap<u32, u64>> {
+        let annotated = |claim: &PersistentVolumeClaim| {
+            let ordinal = self.ordinal(claim.name_any().strip_prefix("data-")?)?;
+            Some((ordinal, claim.annotations().get(NODE_ANNOTATION)?.parse().ok()?))
+        };
+        let claims = self.claims.list(&ListParams::default().labels(&self.selector())).await?;
+        Ok(claims.iter().filter_map(annotated).collect())
+    }
+
+    /// Pairs members with the ordinals of their pods. Omits members that run elsewhere.
+    fn with_ordinals(&self, members: Vec<Member>, domain: &str) -> Vec<(u32, Member)> {
+        let ordinal = |member: &Member| {
+            let (host, _port) = member.addresses.peer.rsplit_once(':')?;
+            self.ordinal(host.strip_suffix(domain)?.strip_suffix('.')?)
+        };
+        members.into_iter().filter_map(|member| Some((ordinal(&member)?, member))).collect()
+    }
+
+    async fn perform(&self, step: Step, cluster: &NethicalCluster, token: Option<&TokenInfo>) -> anyhow::Result<()> {
+        let params = PatchParams::default();
+        match step {
+            Step::CreateToken => {
+                self.revoke(token).await?;
+                let (id, new) = self.nethical.create_join_token(&cluster.spec.region, TOKEN_TTL).await?;
+                let expires = (Timestamp::now() + TOKEN_TTL).as_second();
+                self.store_token(Some((TokenInfo { id, expires }, new))).await?;
+            }
+            Step::RevokeToken => {
+                self.revoke(token).await?;
+                self.store_token(None).await?;
+            }
+            Step::Annotate { ordinal, node } => {
+                let patch = json!({"metadata": {"annotations": {NODE_ANNOTATION: node.to_string()}}});
+                self.claims.patch(&self.claim_name(ordinal), &params, &Patch::Merge(patch)).await?;
+            }
+            Step::Resize(size) => {
+                self.sets.patch_scale(&self.name, &params, &Patch::Merge(json!({"spec": {"replicas": size}}))).await?;
+            }
+            Step::Delete { ordinal } => self.delete(ordinal).await?,
+            Step::Remove { node } => self.nethical.remove(node).await?,
+        }
+        Ok(())
+    }
+
+    /// Deletes a claim and its pod, unless the claim has been replaced with a new one in the meantime.
+    async fn delete(&self, ordinal: u32) -> kube::Result<()> {
+        let claim = self.claims.get_opt(&self.claim_name(ordinal)).await?;
+        let Some(claim) = claim.filter(|claim| claim.annotations().contains_key(NODE_ANNOTATION)) else {
+            return Ok(());
+        };
+        let same = DeleteParams::default().preconditions(Preconditions { uid: claim.uid(), resource_version: None });
+        ignore_missing(self.claims.delete(&claim.name_any(), &same).await)?;
+        // Kubernetes keeps the claim until the pod is gone.
+        ignore_missing(self.pods.delete(&format!("{}-{ordinal}", self.name), &DeleteParams::default()).await)
+    }
+
+    async fn revoke(&self, token: Option<&TokenInfo>) -> anyhow::Result<()> {
+        let Some(token) = token else { return Ok(()) };
+        self.nethical.revoke(&token.id).await
+    }
+
+    /// Replaces or removes the token in the secret from which the pods read it.
+    async fn store_token(&self, new: Option<(TokenInfo, String)>) -> anyhow::Result<()> {
+        let mut secret = Secret::default();
+        secret.metadata.name = Some(self.secret_name());
+        let mut data = BTreeMap::from([("bootstrapped".to_owned(), k8s_openapi::ByteString(b"true".to_vec()))]);
+        if let Some((info, token)) = new {
+            secret.annotations_mut().insert(TOKEN_ANNOTATION.to_owned(), serde_json::to_string(&info)?);
+            data.insert("token".to_owned(), k8s_openapi::ByteString(token.into_bytes()));
+        }
+        secret.data = Some(data);
+        let params = PatchParams::apply("nethical-operator").force();
+        self.secrets.patch(&self.secret_name(), &params, &Patch::Apply(secret)).await?;
+        Ok(())
+    }
+
+    /// Writes the status, unless it is unchanged.
+    async fn report(
+        &self,
+        cluster: &NethicalCluster,
+        observed: &Observed,
+        reason: &str,
+        message: String,
+    ) -> kube::Result<()> {
+        let old = cluster.status.clone().unwrap_or_default();
+        let is_ready = if reason == "Scaled" { "True" } else { "False" };
+        let unchanged = old.conditions.first().filter(|condition| condition.status == is_ready);
+        let condition = Condition {
+            type_: "Ready".to_owned(),
+            status: is_ready.to_owned(),
+            reason: reason.to_owned(),
+            message,
+            observed_generation: cluster.meta().generation,
+            last_transition_time: unchanged.map_or(Time(Timestamp::now()), |old| old.last_transition_time.clone()),
+        };
+        let status = Status {
+            replicas: observed.size,
+            ready_replicas: observed.ready.len() as u32,
+            selector: self.selector(),
+            conditions: vec![condition],
+        };
+        if status != old {
+            let patch = Patch::Merge(json!({"status": status}));
+            self.clusters.patch_status(&self.name, &PatchParams::default(), &patch).await?;
+        }
+        Ok(())
+    }
+}
+
+fn ignore_missing<T>(result: kube::Result<T>) -> kube::Result<()> {
+    match result {
+        Err(kube::Error::Api(response)) if response.code == 404 => Ok(()),
+        other => other.map(drop),
+    }
+}
