@@ -107,7 +107,7 @@ impl Service for ClusterService {
     }
 
     fn ready(&self) -> Vec<ReadyCheck> {
-        self.membership.ready()
+        self.membership.ready().into_iter().chain(self.membership.departure()).collect()
     }
 
     fn identify(&self, proof: &Proof) -> Result<Caller, Problem> {

@@ -55,6 +55,14 @@ impl Membership {
         checks
     }
 
+    /// Returns a failed check if this node is leaving the cluster. The node still serves requests, but
+    /// load balancers must stop sending them before it exits.
+    pub fn departure(&self) -> Option<ReadyCheck> {
+        let is_leaving = self.topology.now().member(self.options.node)?.state == MemberState::Leaving;
+        let detail = "this node is leaving the cluster".to_owned();
+        is_leaving.then(|| ReadyCheck { name: "membership".to_owned(), ok: false, detail })
+    }
+
     /// Fails until this node has joined the cluster as a member and has the bootstrap record, which
     /// contains the cluster's id and initial members.
     pub(crate) fn check_bootstrap(&self) -> Result<String, String> {
