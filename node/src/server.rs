@@ -8,6 +8,7 @@
 
 pub mod admission;
 pub mod authorized;
+mod forwarded;
 pub mod http;
 pub mod listen;
 pub mod quic;

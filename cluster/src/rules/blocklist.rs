@@ -72,8 +72,8 @@ pub fn check_proxies(text: &str, proxies: &[Network]) -> Result<(), Problem> {
     let network = parse(text)?;
     match proxies.iter().find(|proxy| proxy.overlaps(&network)) {
         Some(proxy) => Err(invalid(format!(
-            "{network} overlaps {proxy} in listener.proxies, and a proxy cannot be blocked; block the clients at the \
-             proxy instead"
+            "{network} overlaps {proxy} in listener.proxies, and a proxy cannot be blocked; block the addresses of its \
+             clients instead"
         ))),
         None => Ok(()),
     }

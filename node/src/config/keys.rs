@@ -235,7 +235,7 @@ declare_settings! {
         "Bearer token for a developer who runs a cluster on their own machine. Set by `nethical dev`.";
     proxies: Vec<Network> = "listener.proxies", Networks, default(""),
         "Comma-separated addresses or CIDR ranges of the proxies that forward client requests to this node, such as \
-        10.0.0.7 or 10.0.0.0/8. These addresses are never banned or blocked.";
+        10.0.0.7 or 10.0.9.0/28. Their X-Forwarded-For header is trusted, and they are never banned or blocked.";
     public_url: Option<String> = "listener.public_url", Url, default(""),
         "Public URL of the cluster, used for links in notifications. If empty, links point to this node's HTTP \
         address.";

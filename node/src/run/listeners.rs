@@ -117,6 +117,7 @@ pub async fn open(
         connections_max: allow_connections(),
         bans: bans.clone(),
         pacer: admission.rates.pacer.clone(),
+        proxies: config.proxies.as_slice().into(),
         ..Default::default()
     };
     let serving = listen::serve(listener, routes::router(&http, |_| true), listening, scope.clone(), stop.clone());

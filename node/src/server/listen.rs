@@ -8,7 +8,7 @@
 
 use std::error::Error;
 use std::io::ErrorKind;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -37,12 +37,13 @@ use tower::ServiceExt;
 
 use nethical_env::Scope;
 use nethical_os::socket::canonical;
+use nethical_protocol::network::Network;
 
 use super::admission::bans::{BanReason, Bans};
 use super::admission::connections::{Buffered, ConnectionPermit, ConnectionTable};
 use super::admission::pacer::Pacer;
 use super::tls::names_in;
-use super::{Stop, stopped};
+use super::{Stop, forwarded, stopped};
 
 /// The ALPN protocols that the listener offers over TLS, in order of preference.
 pub const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
@@ -88,6 +89,8 @@ pub struct Options {
     pub bans: Arc<Bans>,
     /// Paces TLS handshakes while the node is congested.
     pub pacer: Arc<Pacer>,
+    /// The proxies whose `X-Forwarded-For` header is trusted.
+    pub proxies: Arc<[Network]>,
 }
 
 impl Default for Options {
@@ -102,6 +105,7 @@ impl Default for Options {
             tls: None,
             bans: Arc::default(),
             pacer: Arc::default(),
+            proxies: Arc::default(),
         }
     }
 }
@@ -109,8 +113,10 @@ impl Default for Options {
 /// Information about the connection on which a request arrived.
 #[derive(Clone)]
 pub struct Link {
-    /// The client's socket address.
+    /// The socket address of the client, or of the proxy that forwarded the request.
     pub address: SocketAddr,
+    /// The client's address according to a trusted proxy.
+    pub forwarded_for: Option<IpAddr>,
     /// The connection's entry in the table that limits the listener's open connections.
     pub permit: Arc<ConnectionPermit>,
     /// The names in the client's certificate. Empty if the client did not present a certificate.
@@ -123,6 +129,13 @@ pub struct Link {
     pub scope: Scope,
     /// Becomes `true` when the node begins to shut down.
     pub stop: Stop,
+}
+
+impl Link {
+    /// Returns the address to which bans, blocks and rate limits apply.
+    pub fn client_address(&self) -> IpAddr {
+        self.forwarded_for.unwrap_or(self.address.ip())
+    }
 }
 
 /// Serves connections until `stop` becomes `true`, then waits for in-flight requests to finish.
@@ -248,9 +261,17 @@ impl Host {
         let Self { router, options, mut stop, scope } = self;
         let names = names.into();
         let has_tls = options.tls.is_some();
-        let link =
-            Link { address: peer, permit: permit.clone(), names, is_banned: false, has_tls, scope, stop: stop.clone() };
-        let service = ConnectionService { router, link, bans: options.bans.clone() };
+        let link = Link {
+            address: peer,
+            forwarded_for: None,
+            permit: permit.clone(),
+            names,
+            is_banned: false,
+            has_tls,
+            scope,
+            stop: stop.clone(),
+        };
+        let service = ConnectionService { router, link, bans: options.bans.clone(), proxies: options.proxies.clone() };
         let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
         tokio::pin!(connection);
         let over = async {
@@ -368,6 +389,7 @@ struct ConnectionService {
     router: Router,
     link: Link,
     bans: Arc<Bans>,
+    proxies: Arc<[Network]>,
 }
 
 impl Service<Request<Incoming>> for ConnectionService {
@@ -383,9 +405,10 @@ impl Service<Request<Incoming>> for ConnectionService {
         // Reset the idle time on every request, even if the handler never marks the connection as
         // busy.
         drop(permit.work());
-        request
-            .extensions_mut()
-            .insert(Link { is_banned: self.bans.is_banned(self.link.address.ip()), ..self.link.clone() });
+        let mut link = self.link.clone();
+        link.forwarded_for = forwarded::client(link.address.ip(), request.headers(), &self.proxies);
+        link.is_banned = self.bans.is_banned(link.client_address());
+        request.extensions_mut().insert(link);
         let responded = self.router.clone().oneshot(request);
         responded.map(move |Ok(response)| counted(response, &permit, in_progress)).boxed()
     }

@@ -270,6 +270,7 @@ mod tests {
         let address: std::net::SocketAddr = address.parse().expect("an address");
         request.extensions.insert(Link {
             address,
+            forwarded_for: None,
             permit: ConnectionTable::new("test", 1).take(address.ip()).expect("a free slot"),
             names: Vec::new().into(),
             is_banned: false,

@@ -34,7 +34,7 @@ use tower_http::decompression::{DecompressionBody, RequestDecompression};
 use tracing::{Instrument, Span};
 
 use nethical_protocol::api::{BodyKind, GetStatus, Operation, Route};
-use nethical_protocol::control::caller::{Caller, Permission, Role};
+use nethical_protocol::control::caller::{Caller, Permission, Role, forbidden};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::{BODY_BYTES_MAX, OBSERVATION_BYTES_MAX, POLICY_BYTES_MAX};
 
@@ -83,7 +83,7 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
         body = Body::new(Limited::new(body, BODY_BYTES_MAX));
     }
     let link = request.extensions.get::<Link>().cloned().expect("the listener attaches the connection");
-    let address = link.address.ip();
+    let address = link.client_address();
     let shows_credential = request.headers.contains_key(AUTHORIZATION);
     let correlation = correlation_id(&request.headers);
     let is_probe = health::is_probe(route);
@@ -97,13 +97,17 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
         server.admission.bans.record_outcome(address, shows_credential, Err(problem.code));
     }
     if link.is_banned && !identified.as_ref().is_ok_and(|caller| server.admission.is_exempt_from_bans(caller)) {
-        if !is_probe {
+        if is_probe {
+            // Treat the caller as unauthenticated, so that a banned client cannot use a health probe to
+            // find out whether a guessed token is valid.
+            identified = Ok(Arc::new(Caller::public()));
+        } else if link.forwarded_for.is_some() {
+            // The proxy's connection may also carry the requests of other clients, so keep it open.
+            identified = Err(forbidden(format!("the address {address} is banned after too many bad requests")));
+        } else {
             link.permit.end();
             return std::future::pending().await;
         }
-        // Treat the caller as unauthenticated, so that a banned client cannot use a health probe to
-        // find out whether a guessed token is valid.
-        identified = Ok(Arc::new(Caller::public()));
     }
     let caller = identified.clone().unwrap_or_else(|_| Arc::new(Caller::public()));
     let is_known = shows_credential && caller.role != Role::Public;

@@ -170,13 +170,13 @@ async fn token_for(call: &Call, code: String, state: Option<String>) -> Result<S
     let _permit = admit(call)?;
     let token = call.server.providers.finish(offer(call, &issuer).await?, pending, code).await;
     if token.as_ref().is_err_and(|problem| problem.code == Code::Unauthenticated) {
-        call.server.admission.bans.count(call.link.address.ip(), BanReason::Credential);
+        call.server.admission.bans.count(call.link.client_address(), BanReason::Credential);
     }
     token
 }
 
 fn admit(call: &Call) -> Result<Permit, Problem> {
-    call.server.providers.admit(&holder_of(&Caller::public(), Some(call.link.address.ip())))
+    call.server.providers.admit(&holder_of(&Caller::public(), Some(call.link.client_address())))
 }
 
 async fn offer(call: &Call, name: &str) -> Result<LoginProvider, Problem> {
