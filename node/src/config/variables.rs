@@ -51,8 +51,6 @@ const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ("NETHICAL_REDIS_URL", "quotas are replicated by the cluster itself, without Redis"),
     ("NETHICAL_REQUESTS_PER_SECOND", "set a rate limit with `nethical limit set`"),
     ("OTEL_EXPORTER", USE_OTLP_URL),
-    ("OTEL_EXPORTER_OTLP_ENDPOINT", USE_OTLP_URL),
-    ("OTEL_SERVICE_NAME", "the service name in traces is not configurable"),
 ];
 
 /// Variables that configure client commands. They are not node settings, so they are ignored
@@ -80,9 +78,10 @@ impl Content {
         }
     }
 
-    /// Adds the environment variables that begin with `NETHICAL_`, and warns about variables listed
+    /// Adds the environment variables of Nethical and OpenTelemetry, and warns about variables listed
     /// in `WITHOUT_EFFECT`. All other variables belong to other programs and are ignored.
     pub fn add_environment(&mut self, variables: &[(String, String)]) {
+        self.add_otel(variables);
         for (name, value) in variables {
             if name.starts_with("NETHICAL_") || look_up(WITHOUT_EFFECT, name).is_some() {
                 self.add_variable(name, value, Origin::named(format!("${name}")));
@@ -90,11 +89,36 @@ impl Content {
         }
     }
 
+    /// Sets `traces.otlp_url` from the variables of the OpenTelemetry specification ("OTLP Exporter
+    /// Configuration"). The OpenTelemetry SDK reads its other variables itself.
+    fn add_otel(&mut self, variables: &[(String, String)]) {
+        let get = |name: &'static str| {
+            let found = variables.iter().find(|(other, value)| other == name && !value.is_empty());
+            found.map(|(_, value)| (name, value.clone()))
+        };
+        let disabled = get("OTEL_SDK_DISABLED").filter(|(_, value)| value.eq_ignore_ascii_case("true"));
+        let disabled = disabled.or_else(|| get("OTEL_TRACES_EXPORTER").filter(|(_, value)| !value.contains("otlp")));
+        let with_path = |(name, base): (_, String)| (name, format!("{}/v1/traces", base.trim_end_matches('/')));
+        let url =
+            get("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT").or_else(|| get("OTEL_EXPORTER_OTLP_ENDPOINT").map(with_path));
+        let Some((name, value)) = disabled.map(|(name, _)| (name, String::new())).or(url) else { return };
+
+        let protocol = get("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL").or_else(|| get("OTEL_EXPORTER_OTLP_PROTOCOL"));
+        let is_grpc = protocol.is_some_and(|(_, protocol)| protocol == "grpc") || value.contains(":4317/");
+        let origin = Origin::named(format!("${name}"));
+        if is_grpc && !value.is_empty() {
+            let message = "traces are exported over HTTP, usually to port 4318, and not over gRPC";
+            self.problems.push(ConfigProblem::at(Severity::Warning, &origin, message));
+        }
+        self.add_variable("NETHICAL_TRACES_OTLP_URL", &value, origin);
+    }
+
     fn add_variable(&mut self, name: &str, value: &str, origin: Origin) {
         if let Some(key) = key_of(name) {
             self.settings.push(Setting { key, value: value.to_owned(), origin });
         } else if !CLIENT_VARIABLES.contains(&name) {
-            let reason = look_up(WITHOUT_EFFECT, name).unwrap_or("there is no such setting");
+            let otel = name.starts_with("OTEL_").then_some("it is read only from the environment, not from a file");
+            let reason = look_up(WITHOUT_EFFECT, name).or(otel).unwrap_or("there is no such setting");
             let message = format!("{name} has no effect: {reason}");
             self.problems.push(ConfigProblem::at(Severity::Warning, &origin, message));
         }
@@ -183,6 +207,24 @@ mod tests {
         assert_eq!(problems[0].to_string(), "paris.env:2: NETHICAL_NEW_THING has no effect: there is no such setting");
         assert_eq!(problems[0].severity, Severity::Warning);
         assert_eq!(problems[1].severity, Severity::Error);
+    }
+
+    #[test]
+    fn the_opentelemetry_variables_select_the_collector() {
+        let base = ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://a:4318/");
+        for (more, url, warnings) in [
+            (("OTEL_SERVICE_NAME", "x"), "http://a:4318/v1/traces", 0),
+            (("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "http://b/t"), "http://b/t", 0),
+            (("NETHICAL_TRACES_OTLP_URL", "http://c/t"), "http://c/t", 0),
+            (("OTEL_SDK_DISABLED", "TRUE"), "", 0),
+            (("OTEL_TRACES_EXPORTER", "none"), "", 0),
+            (("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc"), "http://a:4318/v1/traces", 1),
+        ] {
+            let mut read = Content::default();
+            read.add_environment(&[more, base].map(|(name, value)| (name.to_owned(), value.to_owned())));
+            let last = read.settings.last().expect("a setting");
+            assert_eq!((last.key.path, &*last.value, read.problems.len()), ("traces.otlp_url", url, warnings));
+        }
     }
 
     #[test]

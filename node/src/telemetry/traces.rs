@@ -94,7 +94,10 @@ impl Traces {
         let exporter =
             SpanExporter::builder().with_http().with_http_client(Sender::new()?).with_endpoint(url).build()?;
         let instance = KeyValue::new("service.instance.id", node.to_string());
-        let resource = Resource::builder().with_service_name("nethical").with_attribute(instance).build();
+        // The builder reads OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES.
+        let configured = Resource::builder().build().get(&"service.name".into());
+        let name = configured.filter(|name| !name.as_str().starts_with("unknown_service")).unwrap_or("nethical".into());
+        let resource = Resource::builder().with_service_name(name).with_attribute(instance).build();
         let provider = SdkTracerProvider::builder().with_batch_exporter(exporter).with_resource(resource).build();
         Ok(Self { provider })
     }
