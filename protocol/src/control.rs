@@ -85,7 +85,7 @@ pub struct TenantSpec {
     /// tenant is created. Default: `spread`.
     pub placement: Option<Placement>,
     /// The home (set of partitions) that hosts the tenant's agents. It cannot be changed after the
-    /// tenant is created. Defaults to the home in the region of the node that receives the request.
+    /// tenant is created. Required for a new tenant if the cluster has several homes.
     pub home: Option<String>,
     /// Rules that assign agents to other homes by name pattern. The first matching rule applies.
     /// Rules can be added but not removed. A rule is rejected if it would change the home of an

@@ -107,7 +107,8 @@ pub struct HomeStatus {
 impl HomeStatus {
     /// Returns the status of one home in `topology`.
     pub fn of(topology: &Topology, home: &Home) -> Self {
-        let HomeSpec { name, region, survive, residency, storage_redaction, privacy_mode, tiers } = home.spec.clone();
+        let HomeSpec { name, region, survive, residency, storage_redaction, privacy_mode, tiers, .. } =
+            home.spec.clone();
         let partitions: Vec<GroupId> = topology.partitions_of(&name).collect();
         let survival = match partitions.is_empty() {
             true => "has no partition yet".to_owned(),

@@ -67,7 +67,7 @@ class Cluster:
 
     def create_tenant(self, tenant, role):
         """Creates a tenant and returns an API key. For an auditor, also writes records to read."""
-        self.ask("PUT", f"/v1/tenants/{tenant}", {})
+        self.ask("PUT", f"/v1/tenants/{tenant}", {"home": "us-east-1"})
         if role == "auditor":
             self.ask("POST", BATCH, {"actions": batch(1_000, tenant=tenant, args={"note": PROSE})})
         return self.create_key(tenant, role, role)
@@ -87,7 +87,7 @@ class Cluster:
         self.ask("PUT", "/v1/policy?force=true", POLICY)
         self.victim, self.callers = Victim(self), [("vandal", "")]
         for tenant, roles in ATTACKERS.items():
-            self.ask("PUT", f"/v1/tenants/{tenant}", {})
+            self.ask("PUT", f"/v1/tenants/{tenant}", {"home": "us-east-1"})
             self.callers += [(tenant, self.create_key(tenant, role, role)) for role in roles]
         keys = [self.victim.key, self.create_key("vandal", "auditor", "spare")]
         self.known = {

@@ -31,7 +31,7 @@ const GOODPUT_MIN: f64 = 0.8;
 /// Throttles all nodes, measures their capacity, and then offers three times as much for `lasts`.
 pub async fn overload(fleet: &mut Fleet, lasts: Duration) -> anyhow::Result<Effect> {
     let via_node = fleet.other_than(None)?;
-    fleet.change_rules(via_node, &["tenant", "put", TENANT]).await?;
+    fleet.change_rules(via_node, &["tenant", "put", TENANT, "--home", fleet.plan().regions.names()[0]]).await?;
     let mut pids = Vec::new();
     for id in fleet.ids() {
         pids.push(fleet.process(id)?.pid()?);

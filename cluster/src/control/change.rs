@@ -145,6 +145,10 @@ async fn complete(
         ChangeRulesV1::PutTenant(mut spec) => {
             let topology = topology_of(client, control);
             let machine = control.machine.lock();
+            // A development cluster creates tenants on first use, in the home of the node that was asked.
+            if !client.options.open_tenants {
+                homes::check_choice(&spec, &machine.state, &topology)?;
+            }
             homes::complete(&mut spec, &machine.state, &topology, from)?;
             ControlCommandV1::PutTenant { spec, wrapped_key: fresh_wrapped_key(client)? }
         }

@@ -43,6 +43,9 @@ pub(super) fn as_reached(topology: &Topology, answers: impl Fn(NodeId) -> bool) 
 
 /// Creates a home. Its first partition is created in the background.
 pub async fn create(membership: Arc<Membership>, by: Arc<Caller>, request: CreateHome) -> Result<HomeStatus, Problem> {
+    if !membership.options.open_tenants {
+        current(&membership).await?.check_replicated(&request.body).map_err(invalid)?;
+    }
     order(&membership, &by, request.body, Change::HomeCreated).await
 }
 
@@ -73,9 +76,9 @@ async fn order(
 }
 
 /// Returns the settings of the home of `region`. The region's nodes compare their
-/// configuration with these settings.
+/// configuration with these settings. The home may have moved to another region since.
 fn of_region<'a>(topology: &'a Topology, region: &str) -> Option<&'a HomeSpec> {
-    topology.home_in(region).map(|home| &home.spec)
+    topology.home(region).or(topology.home_in(region)).map(|home| &home.spec)
 }
 
 /// Returns the home settings that a new node in `region` should be configured with.
@@ -91,7 +94,7 @@ pub(super) fn for_new_node(topology: &Topology, region: &str) -> HomeSpec {
     let allowing = topology.homes.iter().map(|home| &home.spec).filter(|spec| spec.allows(region));
     let model = allowing.min_by_key(|spec| spec.residency.is_empty()).cloned();
     let model = model.unwrap_or_else(|| topology.default_home_spec());
-    HomeSpec { name: region.to_owned(), region: region.to_owned(), survive: None, ..model }
+    HomeSpec { name: region.to_owned(), region: region.to_owned(), survive: None, allow_unreplicated: false, ..model }
 }
 
 impl Membership {
@@ -164,6 +167,30 @@ mod tests {
         let told = warning(&topology(), NodeId(1), &HomeSpec::of_region("a")).expect("it differs");
         assert!(told.contains(": home.residency is ANYWHERE, but the home uses a. "), "{told}");
         assert!(told.ends_with("`nethical cluster home set a`"), "{told}");
+    }
+
+    #[test]
+    fn a_home_moves_to_another_region_within_its_residency() {
+        let mut topology = topology();
+        let moved = |old: HomeSpec, region: &str| {
+            let spec = HomeChange { region: Some(region.to_owned()), ..HomeChange::default() }.applied_to(old.clone());
+            Change::HomeChanged { before: Box::new(old), spec }
+        };
+        assert!(topology.check(&moved(resident(), "c")).is_err());
+        assert!(topology.check(&moved(HomeSpec::of_region("b"), "nowhere")).is_err());
+
+        let change = moved(HomeSpec::of_region("b"), "e");
+        assert_eq!(topology.check(&change), Ok(true));
+        topology.fold(&change);
+        let present = (1..=5).map(NodeId).collect();
+        for _ in 0..20 {
+            let Some(Change::Placed { group, wanted }) = topology.next(&present, &Default::default()) else { break };
+            topology.fold(&Change::Placed { group, wanted: wanted.clone() });
+            topology.fold(&Change::Settled { group, nodes: wanted });
+        }
+        let leaders: Vec<_> = topology.groups.iter().filter(|one| one.home == "b").map(|one| one.wanted[0]).collect();
+        assert_eq!(leaders, [NodeId(5)]);
+        assert_eq!(warning(&topology, NodeId(2), &HomeSpec::of_region("b")), None);
     }
 
     /// Returns the change that sets the age for the cold tier of home `a`.

@@ -45,7 +45,8 @@ pub fn complete(
 ) -> Result<(), Problem> {
     if state.stored_tenant(&spec.tenant).is_none() {
         let near = || {
-            topology.default_home(asked).ok_or_else(|| {
+            // The region's home may have moved to another region.
+            topology.default_home(asked).or(topology.home(topology.region(asked))).ok_or_else(|| {
                 "this node's region has no home in which to store the tenant's data; specify a home for the tenant"
                     .to_owned()
             })
@@ -68,6 +69,32 @@ pub fn complete(
         }
     }
     Ok(())
+}
+
+/// Checks that an administrator has chosen deliberately where a tenant's records are stored.
+///
+/// # Errors
+/// Fails if a new tenant names no home although there are several. A load balancer would otherwise choose
+/// the home, by choosing the node. Also fails if the tenant would start to use an unreplicated home.
+pub fn check_choice(spec: &TenantSpec, state: &ControlState, topology: &Topology) -> Result<(), Problem> {
+    let old = state.stored_tenant(&spec.tenant).map(|tenant| tenant.spec.homes());
+    if old.is_none() && spec.home.is_none() && topology.homes.len() > 1 {
+        let names: Vec<&str> = topology.homes.iter().map(|home| home.spec.name.as_str()).collect();
+        return Err(invalid(format!(
+            "a tenant's home determines where its records are stored, and cannot be changed later; choose one of {} \
+             with `nethical tenant put {} --home HOME`",
+            names.join(", "),
+            spec.tenant
+        )));
+    }
+
+    let only = topology.homes.first().map(|home| &home.spec.name).filter(|_| old.is_none());
+    let assigned = spec.agent_homes.iter().flatten().map(|rule| &rule.home);
+    let named = spec.home.as_ref().or(only).into_iter().chain(assigned);
+    let new = named.filter(|name| old.as_ref().is_none_or(|homes| !homes.contains(name.as_str())));
+    new.filter_map(|name| topology.home(name))
+        .try_for_each(|home| topology.check_replicated(&home.spec))
+        .map_err(invalid)
 }
 
 /// Merges the placement and home settings in `spec` with the tenant's `old` settings. Existing
@@ -162,8 +189,9 @@ pub(super) fn settle(state: &ControlState, settlement: &HomeRulesResultV1) -> Re
 #[cfg(test)]
 mod tests {
     use nethical_protocol::ids::GroupId;
+    use nethical_protocol::ring::RingNode;
     use nethical_protocol::topology::Change;
-    use nethical_protocol::topology::home::Handoff;
+    use nethical_protocol::topology::home::{Handoff, HomeSpec};
 
     use super::*;
     use crate::rules::signing_keys::EventPosition;
@@ -187,6 +215,25 @@ mod tests {
         let mut state = ControlState::default();
         assert_eq!(put(&mut state, rules), Ok(()));
         state
+    }
+
+    #[test]
+    fn a_tenant_must_name_one_of_several_homes_and_that_home_must_be_replicated() {
+        let nodes: Vec<_> = (1..).zip(["us", "eu", "in"]).map(|(id, at)| RingNode::in_region(NodeId(id), at)).collect();
+        let confined = |region: &str| HomeSpec { residency: vec![region.to_owned()], ..HomeSpec::of_region(region) };
+        let homes =
+            [HomeSpec::of_region("us"), confined("eu"), HomeSpec { allow_unreplicated: true, ..confined("in") }];
+        let check = |homes: &[HomeSpec], state: &ControlState, home: Option<&str>| {
+            let topology = Topology::initial(&nodes, 3).with_homes(homes, None, Default::default()).expect("valid");
+            let spec = TenantSpec { home: home.map(str::to_owned), ..TenantSpec::named("t") };
+            check_choice(&spec, state, &topology).is_ok()
+        };
+
+        let empty = ControlState::default();
+        let accepted = [None, Some("us"), Some("eu"), Some("in")].map(|home| check(&homes, &empty, home));
+        assert_eq!(accepted, [false, true, false, true]);
+        assert!(check(&homes[..1], &empty, None) && !check(&homes[1..2], &empty, None));
+        assert!(check(&homes, &created(&[]), None), "an existing tenant keeps its home");
     }
 
     fn report(state: &mut ControlState, checked: u64, is_accepted: bool) {

@@ -95,8 +95,8 @@ pub struct PutArgs {
     #[arg(long, value_parser = one_of([Placement::Spread, Placement::Single], Placement::as_str))]
     placement: Option<Placement>,
     /// Home of the tenant's agents, which determines where their actions are decided and stored
-    /// (see `nethical cluster home list`). Default: the home in the region of the node at
-    /// --endpoint. Cannot be changed later.
+    /// (see `nethical cluster home list`). Required for a new tenant if the cluster has several
+    /// homes, except in a development cluster. Cannot be changed later.
     #[arg(long, value_name = "HOME")]
     home: Option<String>,
     /// Assign agents to HOME if their names match PATTERN, in which `*` matches any text. Overrides

@@ -45,6 +45,8 @@ pub struct HomeList {
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HomeChange {
+    /// The region to which the leaders of the home's partitions move. The residency must allow it.
+    pub region: Option<String>,
     /// The failure that the home must tolerate: the loss of a zone or the loss of a region.
     pub survive: Option<SurvivalGoal>,
     /// The regions that the home's records must stay in. You can add regions but not remove them.
@@ -60,12 +62,16 @@ pub struct HomeChange {
     pub cold_after_s: Option<u64>,
     /// Age in seconds at which audit log files move to the archive tier. 0 disables the tier.
     pub archive_after_s: Option<u64>,
+    /// Whether tenants may use the home even if its residency leaves it with a single replica.
+    pub allow_unreplicated: Option<bool>,
 }
 
 impl HomeChange {
     /// Returns the settings of a home after this change.
     pub fn applied_to(self, old: HomeSpec) -> HomeSpec {
         HomeSpec {
+            region: self.region.unwrap_or(old.region),
+            allow_unreplicated: self.allow_unreplicated.unwrap_or(old.allow_unreplicated),
             survive: self.survive.or(old.survive),
             residency: self.residency.unwrap_or(old.residency),
             storage_redaction: self.storage_redaction.unwrap_or(old.storage_redaction),

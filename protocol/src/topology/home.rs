@@ -72,6 +72,9 @@ pub struct HomeSpec {
     pub privacy_mode: PrivacyMode,
     /// The ages at which the home's audit records change storage tier.
     pub tiers: TierSchedule,
+    /// Whether tenants may use the home even if its residency leaves it with a single replica.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allow_unreplicated: bool,
 }
 
 impl HomeSpec {
@@ -282,13 +285,43 @@ impl Topology {
             None => {}
         }
         check_place_name("home", &spec.name)?;
-        check_place_name("region", &spec.region)?;
-        if !self.staying().any(|member| member.region == spec.region) {
+        self.check_inhabited(&spec.region)?;
+        self.check_home_settings(spec).map(|()| true)
+    }
+
+    /// Checks that a region has a member that is not leaving.
+    fn check_inhabited(&self, region: &str) -> Result<(), String> {
+        check_place_name("region", region)?;
+        if !self.staying().any(|member| member.region == region) {
             let regions: BTreeSet<&str> = self.staying().map(|member| member.region.as_str()).collect();
             let regions = regions.into_iter().collect::<Vec<_>>().join(", ");
-            return Err(format!("region {} has no nodes; the cluster has nodes in {regions}", spec.region));
+            return Err(format!("region {region} has no nodes; the cluster has nodes in {regions}"));
         }
-        self.check_home_settings(spec).map(|()| true)
+        Ok(())
+    }
+
+    /// Returns `true` if the cluster replicates its data, but the home's residency allows too few nodes
+    /// for more than one replica.
+    fn is_unreplicated(&self, spec: &HomeSpec) -> bool {
+        let allowed = self.staying().filter(|member| spec.allows(&member.region)).count();
+        allowed < FAILURE_DOMAINS_MIN && self.staying().count().min(self.replicas as usize) >= FAILURE_DOMAINS_MIN
+    }
+
+    /// Checks that a home is replicated like the rest of the cluster, or explicitly allowed not to be.
+    ///
+    /// # Errors
+    /// Returns a message that lists the remedies.
+    pub fn check_replicated(&self, spec: &HomeSpec) -> Result<(), String> {
+        if spec.allow_unreplicated || !self.is_unreplicated(spec) {
+            return Ok(());
+        }
+        Err(format!(
+            "the residency of home {} allows fewer than {FAILURE_DOMAINS_MIN} nodes, so the loss of one node would \
+             stop its agents and could lose their records; add nodes in {}, or accept the risk with \
+             --allow-unreplicated in `nethical cluster home create` or `nethical cluster home set`",
+            spec.name,
+            spec.residency.join(" or ")
+        ))
     }
 
     /// Validates a change to a home's settings. Returns `Ok(false)` if the settings are unchanged.
@@ -300,8 +333,13 @@ impl Topology {
         if old != before {
             return Err(format!("home {} was changed concurrently by another request: try again", old.name));
         }
-        if old.region != spec.region {
-            return Err(format!("home {} is in {}, and cannot change its region", old.name, old.region));
+        let is_moved = old.region != spec.region;
+        if is_moved {
+            self.check_inhabited(&spec.region)?;
+            // The planner never moves a partition that has a single replica.
+            if self.staying().filter(|member| spec.allows(&member.region)).count() < FAILURE_DOMAINS_MIN {
+                return Err(format!("home {} cannot move until it may use {FAILURE_DOMAINS_MIN} nodes", old.name));
+            }
         }
         let is_narrower = match old.residency.is_empty() {
             true => !spec.residency.is_empty(),
@@ -314,9 +352,9 @@ impl Topology {
                 old.name
             ));
         }
-        // Validate the survival goal only if it changes. An existing goal remains in place even
+        // Validate the survival goal only if it or the region changes. An existing goal remains in place even
         // while there are too few nodes to meet it.
-        let survive = spec.survive.filter(|_| spec.survive != old.survive);
+        let survive = spec.survive.filter(|_| spec.survive != old.survive || is_moved);
         self.check_home_settings(&HomeSpec { survive, ..spec.clone() }).map(|()| true)
     }
 

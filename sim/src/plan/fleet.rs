@@ -40,7 +40,8 @@ impl FleetSpec {
     /// Returns the home that the nodes in `region` are configured with.
     pub fn home(&self, region: &str) -> HomeSpec {
         let own = self.homes.iter().find(|home| home.region == region).cloned();
-        own.unwrap_or_else(|| HomeSpec { name: "all".to_owned(), ..HomeSpec::default() })
+        let home = own.unwrap_or_else(|| HomeSpec { name: "all".to_owned(), ..HomeSpec::default() });
+        HomeSpec { allow_unreplicated: !home.residency.is_empty(), ..home }
     }
 
     /// Returns the homes that are created at bootstrap, in the order of each home's first node.

@@ -192,7 +192,7 @@ fn every_operation_authorizes_every_role_and_tenant_as_listed_in_the_table() {
     let cluster = Cluster::start_with(settings).expect("a cluster");
     let mut api = Api { address: cluster.http(1).replace("http://", ""), decision: String::new() };
     for tenant in [OWN, "shop"] {
-        api.administer("PUT", &format!("/v1/tenants/{tenant}"), &json!({}));
+        api.administer("PUT", &format!("/v1/tenants/{tenant}"), &json!({ "home": "us-east-1" }));
     }
     api.administer("PUT", "/v1/policy", &json!(POLICY));
     let wire = json!({ "tenant": OWN, "agent_id": "clerk", "kind": "tool_call", "name": "wire" });

@@ -38,7 +38,7 @@ pub enum HomeCommand {
         #[command(flatten)]
         home: HomeArgs,
     },
-    /// Change a home's allowed regions, fault tolerance, privacy or storage tiers.
+    /// Change a home's region, allowed regions, fault tolerance, privacy or storage tiers.
     #[command(after_help = "Settings that you omit are unchanged. The change is recorded in the audit trail, and the \
         cluster moves the home's data to other nodes if the new settings require it. --residency must include all \
         regions that the home currently allows. The value ANYWHERE removes the data residency restriction \
@@ -46,9 +46,16 @@ pub enum HomeCommand {
         Exits with 3 if the change would remove a region from --residency, or if the cluster lacks the nodes to \
         tolerate the failure given by --survive.\n\n\
         Examples:\n  nethical cluster home set eu --residency EU_GDPR,eu-central-2\n  \
+        nethical cluster home set eu --region eu-central-1\n  \
         nethical cluster home set eu-west-1 --survive zone\n  \
         nethical cluster home set eu-west-1 --warm-after 1d --cold-after 14d")]
-    Set(HomeArgs),
+    Set {
+        /// Move the home's leaders to this region, which its residency must allow.
+        #[arg(long, value_name = "REGION")]
+        region: Option<String>,
+        #[command(flatten)]
+        home: HomeArgs,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -84,6 +91,10 @@ pub struct HomeArgs {
     /// index for text search. 0 disables the tier.
     #[arg(long, value_name = "AGE", value_parser = when::seconds)]
     archive_after: Option<u64>,
+    /// Let tenants use the home even if its residency allows fewer than three nodes. Its records then have
+    /// a single replica.
+    #[arg(long)]
+    allow_unreplicated: bool,
     #[command(flatten)]
     endpoint: EndpointArgs,
 }
@@ -93,6 +104,8 @@ impl HomeArgs {
         let Self { survive, storage_redaction, privacy_mode, .. } = *self;
         let residency = self.residency.as_ref().map(|residency| residency.regions.clone());
         HomeChange {
+            region: None,
+            allow_unreplicated: self.allow_unreplicated.then_some(true),
             survive,
             residency,
             storage_redaction,
@@ -126,9 +139,9 @@ pub async fn run(command: HomeCommand, format: Format) -> anyhow::Result<()> {
             return format.print(&found, || print_homes(&found.homes));
         }
         HomeCommand::Create { region, home } => create(region, &home).await?,
-        HomeCommand::Set(home) => {
+        HomeCommand::Set { region, home } => {
             let (admin, _) = home.connect().await?;
-            send(&admin, ChangeHome { name: home.name.clone(), body: home.change() }).await?
+            send(&admin, ChangeHome { name: home.name.clone(), body: HomeChange { region, ..home.change() } }).await?
         }
     };
     output::remark_if_unchanged(home.unchanged);

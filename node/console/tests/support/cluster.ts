@@ -123,7 +123,7 @@ export class Cluster {
   async tenant(tenant: string) {
     const bundle = join(this.home, "rules.cedar");
     writeFileSync(bundle, RULES);
-    await this.admin("tenant", "put", tenant);
+    await this.admin("tenant", "put", tenant, ...(this.adminToken ? ["--home", "us-east-1"] : []));
     await this.admin("policy", "put", bundle, "--tenant", tenant, "--activate");
     const key = await this.key("gateway", "gateway", tenant);
     return {

@@ -134,7 +134,7 @@ function HomeField() {
       <Select
         label="Home"
         name="home"
-        options={[["", "Default for this node's region"], ...homes]}
+        options={[["", homes.length > 1 ? "Choose a home" : "Default"], ...homes]}
         hint="The home determines where the tenant's records are stored. It cannot be changed later."
       />
       <Failure error={error} />
