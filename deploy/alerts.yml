@@ -4,6 +4,38 @@
 # Each alert has a section in docs/operations/runbook.md. The `runbook` annotation is the path to
 # that section from the repository root.
 groups:
+  # Service levels, summed over all nodes and their restarts. See docs/operations/service-levels.md.
+  - name: nethical-slo
+    interval: 1m
+    rules:
+      # A restarted node exports a tenant's budget only after it has served that tenant again.
+      - record: nethical:slo_budget_ratio
+        expr: >-
+          max by (namespace, tenant, objective) (nethical_slo_budget_ratio)
+          or max by (namespace, tenant, objective) (last_over_time(nethical_slo_budget_ratio[1d]))
+      - record: nethical:slo_events:1h
+        expr: sum by (namespace, tenant, objective) (increase(nethical_slo_events_total[1h]))
+      - record: nethical:slo_burn_rate:5m
+        expr: >-
+          sum by (namespace, tenant, objective) (increase(nethical_slo_violations_total[5m]))
+          / sum by (namespace, tenant, objective) (increase(nethical_slo_events_total[5m]))
+          / max by (namespace, tenant, objective) (nethical:slo_budget_ratio)
+      - record: nethical:slo_burn_rate:1h
+        expr: >-
+          sum by (namespace, tenant, objective) (increase(nethical_slo_violations_total[1h]))
+          / sum by (namespace, tenant, objective) (increase(nethical_slo_events_total[1h]))
+          / max by (namespace, tenant, objective) (nethical:slo_budget_ratio)
+
+  # This rule reads 30 days of samples, so it runs less often and does not delay the others.
+  - name: nethical-slo-monthly
+    interval: 4m
+    rules:
+      - record: nethical:slo_burn_rate:30d
+        expr: >-
+          sum by (namespace, tenant, objective) (increase(nethical_slo_violations_total[30d]))
+          / sum by (namespace, tenant, objective) (increase(nethical_slo_events_total[30d]))
+          / max by (namespace, tenant, objective) (nethical:slo_budget_ratio)
+
   - name: nethical
     rules:
       - alert: NethicalNodeDown
@@ -221,12 +253,14 @@ groups:
           runbook: docs/operations/runbook.md#nethicaladdressesbanned
 
       - alert: NethicalSlaBreached
-        expr: max by (instance) (nethical_sla_status{status="breached"}) > 0
+        expr: >-
+          nethical:slo_burn_rate:30d{objective="availability"} > 1
+          or (nethical:slo_burn_rate:1h{objective!="availability"} > 1 and nethical:slo_events:1h >= 100)
         for: 5m
         labels: { severity: warn }
         annotations:
-          summary: "{{ $labels.instance }} is not meeting a tenant's service level objective"
-          action: "Run `nethical stats sla` to see the affected tenants, and whether availability or latency is breached."
+          summary: 'The {{ $labels.objective }} objective of {{ or $labels.tenant "the tenants with default targets" }} is not met'
+          action: "Resolve any error or latency alerts that are also firing."
           runbook: docs/operations/runbook.md#nethicalslabreached
 
       - alert: NethicalActorPanics

@@ -22,7 +22,7 @@ use crate::stats::alarms::{AlarmsRequestV1, AlarmsResponseV1};
 use crate::stats::messages::{RefusalsRequestV1, RefusalsResponseV1};
 use crate::stats::privacy::bound::{BoundedSumsRequestV1, BoundedSumsResponseV1};
 use crate::stats::refusal_counts::Refusals;
-use crate::stats::sla_counts::{Monitor, SlaCountsV1, SlaRequestV1};
+use crate::stats::sla::Monitor;
 
 pub mod alarms;
 mod calendar;
@@ -31,7 +31,6 @@ pub mod privacy;
 pub mod refusal_counts;
 pub mod refusals;
 pub mod sla;
-pub mod sla_counts;
 pub mod sums;
 
 /// Collects statistics.
@@ -60,19 +59,14 @@ pub fn register(stats: &Arc<Stats>, decider: Decider, handlers: &mut Handlers) {
         .on(|stats, _, ListAlarms { query }| alarms::list(stats, query))
         .on(|stats, _, GetStats { query }| sums::answer(stats, query))
         .on(move |stats, _, ExportNoisyStats { query, body }| privacy::answer(stats, decider.clone(), query, body))
-        .on(|stats, _, ListRefusals { query }| refusals::list(stats, query))
-        .on(async |stats, _, GetSla { query }| {
-            query.cursor.as_ref().map_or(Ok(()), |cursor| check_name("cursor", cursor))?;
-            sla::list(stats, query).await
-        });
+        .on(|stats, _, ListRefusals { query }| refusals::list(stats, query));
 }
 
 impl Stats {
     /// Records a listener's response in the tenant's service level counters.
     pub fn answered(&self, answered: &Answered) {
-        if !self.sla.note(self.env.clock.now(), answered, self.rules.view().tenant(&answered.tenant).is_some()) {
-            metrics::counter!("nethical_sla_uncounted_total").increment(answered.decided + answered.failed);
-        }
+        let targets = self.rules.view().tenant(&answered.tenant).and_then(|tenant| tenant.spec.sla);
+        self.sla.record(answered, targets);
     }
 
     /// Raises the `hook-bypassed` alarm, which means that a coding agent may be running tools
@@ -102,7 +96,6 @@ impl Stats {
 rpcs! {
     Stats;
     67 via SharedHomes: AlarmsRequestV1 => AlarmsResponseV1;
-    68: SlaRequestV1 => Vec<SlaCountsV1>;
     72: BoundedSumsRequestV1 => BoundedSumsResponseV1;
     115 via SharedHomes: RefusalsRequestV1 => RefusalsResponseV1;
     163: sums::SumsRequestV1 => sums::SumsResponseV1, carries |request| Partition(request.group);

@@ -279,12 +279,8 @@ pub const TENANTS_MAX: usize = 20_000;
 /// Number of tenants at which automatic tenant creation stops. Below this number, a cluster without
 /// an admin token creates a tenant when that tenant's first action arrives.
 pub const TENANTS_OPEN_MAX: usize = 1_000;
-/// Maximum number of tenants whose service level a node measures (up to 55 KB each, 56 MB in
-/// total). A new tenant evicts the tenant that has been idle the longest.
+/// Maximum number of tenants that a node names in its service level metrics, with nine time series each.
 pub const SLA_TENANTS_MAX: usize = 1_024;
-/// Maximum number of tenants in one page of service levels (up to 12 KB each in messages between
-/// nodes).
-pub const SLA_PAGE_MAX: usize = 100;
 /// Maximum number of groups in one request for differentially private counts. A group is a tool,
 /// model, rule or region that gets its own count. Its name may be up to [`NAME_BYTES_MAX`] bytes
 /// long.
@@ -448,7 +444,6 @@ const _: () = {
     // disagree by the permitted clock error, and an entry may be in flight for as long as a
     // request's deadline.
     assert!(STATS_FINAL_AFTER_MS > 2 * CLOCK_ERROR_MS_MAX + DEADLINE_DEFAULT_MS);
-    assert!(SLA_PAGE_MAX * 13 * 1024 < FRAME_BYTES_MAX);
     assert!(SEGMENT_LEAVES_MAX.is_power_of_two());
     assert!(SEARCH_BYTES_MAX + ENTRY_BYTES_MAX + SEARCH_PAGE_MAX * 64 < FRAME_BYTES_MAX);
     assert!(RULES_BYTES_MAX * 2 < SNAPSHOT_BYTES_MAX as u64);

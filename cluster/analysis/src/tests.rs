@@ -41,7 +41,6 @@ fn only_read_only_nethical_commands_are_exempt_from_tamper_detection() {
     for arguments in [
         "stats",
         "stats --tenant shop --by tool",
-        "stats sla",
         "stats alarms",
         "policy detect x",
         "policy validate rules.cedar",

@@ -38,7 +38,6 @@ use crate::runtime::spans::TraceParentV1;
 use crate::stats::alarms::AlarmsRequestV1;
 use crate::stats::messages::RefusalsRequestV1;
 use crate::stats::privacy::bound::BoundedSumsRequestV1;
-use crate::stats::sla_counts::SlaRequestV1;
 use crate::tenants::deletion::AgentsLeftRequestV1;
 
 fn action() -> Action {
@@ -100,7 +99,7 @@ fn read_as_everything(bytes: &[u8]) {
         ForwardRequestV1, ForwardResponseV1, FetchRulesRequestV1, FetchRulesResponseV1, ChangeRequestV1, ChangeResponseV1, HelloRequestV1, HelloResponseV1, JoinRequestV2,
         LeavesRequestV1, RecordsRequestV1, HoldAgentRequestV1, HasActedRequestV1, HeldAgentsRequestV1, SettleRequestV1, ResolveApprovalRequestV1, ApprovalsRequestV1, HookEventRequestV1,
         LeaseRequestV1, RecallRequestV1, UsageRequestV1, SharesRequestV1, LeaseTotalsRequestV1, AgentRequestV1, AgentsRequestV1, BoundedSumsRequestV1,
-        ReportRequestV1, AlarmsRequestV1, SlaRequestV1, FsckRequestV1, TiersRequestV1, ErasuresRequestV1,
+        ReportRequestV1, AlarmsRequestV1, FsckRequestV1, TiersRequestV1, ErasuresRequestV1,
         crate::approvals::messages::GrantReasonRequestV1, crate::erasure::messages::CountRecordsRequestV1,
         crate::quota::charge::ChargeRequestV1,
         crate::runtime::relay::RelayRequestV1, crate::runtime::relay::RelayedRequestV1,

@@ -1,98 +1,112 @@
-//! Reports service levels (availability and latency). Each node counts its responses to each tenant
-//! in sliding windows, and a query can sum the counts of all nodes.
+//! Exports the counters from which Prometheus computes service levels. The recording rules are in
+//! `deploy/alerts.yml`.
 //!
-//! The counters reset when the process restarts; the audit trail is the permanent record. Memory
-//! use is bounded, because the numbers of tenants, time slots and histogram bins are all limited.
-//! The windows use monotonic time, so adjusting the wall clock does not shift them. Tenant names
-//! are sent only to other nodes and to administrators.
+//! Every objective has the same form: at most a certain share of its events may be violations. For
+//! example, a p95 latency target allows 5 % of the decisions to take longer. Counts of this form can be
+//! summed over nodes and restarts, unlike percentiles.
+//!
+//! Metrics need no credential, so only tenants that have their own targets are named. All other responses
+//! are counted under the empty name, against the default targets.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use nethical_protocol::error::Problem;
-use nethical_protocol::ids::NodeId;
-use nethical_protocol::limits::SLA_PAGE_MAX;
-use nethical_protocol::settings::sla::{SlaList, SlaQuery, SlaScope, SlaStatus, SlaTargets, SlaView};
+use metrics::{Counter, Gauge, counter, gauge};
+use parking_lot::Mutex;
+
+use nethical_protocol::api::Answered;
+use nethical_protocol::limits::SLA_TENANTS_MAX;
+use nethical_protocol::settings::sla::SlaTargets;
 
 use crate::stats::Stats;
-use crate::stats::sla_counts::{SlaCountsV1, SlaRequestV1, judge};
 
-pub use crate::stats::sla_counts::judge::WindowTotals;
+/// Metric: responses that count towards an objective, by tenant and objective.
+pub const EVENTS_TOTAL: &str = "nethical_slo_events_total";
+/// Metric: the events that missed the objective's target.
+pub const VIOLATIONS_TOTAL: &str = "nethical_slo_violations_total";
+/// Metric: the share of the events that may be violations.
+pub const BUDGET_RATIO: &str = "nethical_slo_budget_ratio";
 
-/// Timeout for each node's response.
-const TIMEOUT: Duration = Duration::from_secs(1);
+/// The label values of the objectives, in the order of [`counts`] and [`budgets`].
+const OBJECTIVES: [&str; 3] = ["availability", "p95", "p99"];
 
-impl SlaRequestV1 {
-    pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> Vec<SlaCountsV1> {
-        stats.sla.page(stats.env.clock.now(), &self)
+/// The metrics of one objective of one tenant.
+struct Objective {
+    events: Counter,
+    violations: Counter,
+    budget: Gauge,
+}
+
+/// The metrics of all tenants that this node has served, by name.
+#[derive(Default)]
+pub struct Monitor(Mutex<BTreeMap<String, [Objective; 3]>>);
+
+impl Monitor {
+    /// Counts the responses to one request. `own` is the tenant's own targets, if it has any.
+    pub fn record(&self, answered: &Answered, own: Option<SlaTargets>) {
+        let mut tenants = self.0.lock();
+        let own = own.filter(|_| tenants.len() < SLA_TENANTS_MAX || tenants.contains_key(&answered.tenant));
+        let name = if own.is_some() { answered.tenant.as_str() } else { "" };
+        let targets = own.unwrap_or_default();
+        if !tenants.contains_key(name) {
+            tenants.insert(name.to_owned(), register(name, targets));
+        }
+
+        for (objective, (events, violations)) in tenants[name].iter().zip(counts(answered, targets)) {
+            objective.events.increment(events);
+            objective.violations.increment(violations);
+        }
     }
 }
 
-/// Returns one page of service levels, either for this node or summed over all nodes that respond.
-///
-/// # Errors
-/// Returns `unknown-tenant` if the requested tenant does not exist and has no counters.
-pub async fn list(stats: Arc<Stats>, query: SlaQuery) -> Result<SlaList, Problem> {
-    let request = SlaRequestV1 { tenant: query.tenant.clone(), after: query.cursor.unwrap_or_default() };
-    let own = stats.options.node;
-    let (answers, missing_nodes) = match query.scope {
-        SlaScope::All => stats.rpc.gather(&request, TIMEOUT).await,
-        _ => (BTreeMap::from([(own.0, request.handle(stats.clone(), own).await)]), Vec::new()),
-    };
-    let (nodes, pages): (Vec<u64>, Vec<_>) = answers.into_iter().unzip();
-    let (mut sums, more) = merge(&pages);
-    let cursor = sums.keys().next_back().filter(|_| more).cloned();
-    sums.retain(|name, _| stats.rules.view().ended().get(name).is_none());
-    if let Some(name) = query.tenant.filter(|name| !sums.contains_key(name)) {
-        stats.rules.tenant(&name)?;
-        sums.insert(name, WindowTotals::default());
-    }
-    let tenants = sums.into_iter().map(|(name, counted)| view(&stats, name, &counted)).collect();
-    Ok(SlaList { tenants, nodes, missing_nodes, cursor })
+fn register(tenant: &str, targets: SlaTargets) -> [Objective; 3] {
+    std::array::from_fn(|at| {
+        let labels = [("tenant", tenant.to_owned()), ("objective", OBJECTIVES[at].to_owned())];
+        let budget = gauge!(BUDGET_RATIO, &labels);
+        budget.set(budgets(targets)[at]);
+        Objective { events: counter!(EVENTS_TOTAL, &labels), violations: counter!(VIOLATIONS_TOTAL, &labels), budget }
+    })
 }
 
-/// Sums the pages from all nodes. Returns the first page of tenants in name order, and whether
-/// there are more.
-///
-/// The totals are complete even though each node sends only one page. Every node sorts by name, so
-/// a tenant that is among the first `SLA_PAGE_MAX` overall is also among the first `SLA_PAGE_MAX`
-/// on each node that has counts for it.
-fn merge(pages: &[Vec<SlaCountsV1>]) -> (BTreeMap<String, WindowTotals>, bool) {
-    let mut sums: BTreeMap<String, WindowTotals> = BTreeMap::new();
-    for counts in pages.iter().flatten() {
-        counts.add_to(sums.entry(counts.tenant.clone()).or_default());
-    }
-    let more = sums.len() > SLA_PAGE_MAX || pages.iter().any(|page| page.len() >= SLA_PAGE_MAX);
-    while sums.len() > SLA_PAGE_MAX {
-        sums.pop_last();
-    }
-    (sums, more)
+/// Returns the events and the violations of each objective. Failures have no latency, so that fast
+/// errors do not improve the percentiles.
+fn counts(answered: &Answered, targets: SlaTargets) -> [(u64, u64); 3] {
+    let Answered { decided, failed, took, .. } = *answered;
+    let latency = |ms: u32| (decided, if took > Duration::from_millis(ms.into()) { decided } else { 0 });
+    [(decided + failed, failed), latency(targets.p95_ms), latency(targets.p99_ms)]
 }
 
-fn view(stats: &Stats, name: String, counted: &WindowTotals) -> SlaView {
-    let targets = stats.rules.view().tenant(&name).map_or_else(SlaTargets::default, |tenant| tenant.sla());
-    judge::judge(name, counted, targets)
+fn budgets(targets: SlaTargets) -> [f64; 3] {
+    [f64::from(1_000_000 - targets.availability_ppm) / 1e6, 0.05, 0.01]
 }
 
-/// Updates the metrics gauges from this node's counts: the highest error budget usage of any
-/// tenant, and the number of tenants with each status.
+/// Updates the budget gauges after a change of targets, even for tenants that this node no longer serves.
 pub fn publish(stats: &Stats) {
-    let mut used = 0;
-    let mut by_status = [0u32; SlaStatus::ALL.len()];
-    let mut after = String::new();
-    let now = stats.env.clock.now();
-    while let Some((name, counted)) = stats.sla.next(now, &after) {
-        let view = view(stats, name.clone(), &counted);
-        used = used.max(view.budget.used_permille);
-        by_status[view.status as usize] += 1;
-        after = name;
-    }
-    metrics::gauge!("nethical_sla_budget_used_permille").set(used as f64);
-    for (status, count) in SlaStatus::ALL.into_iter().zip(by_status) {
-        metrics::gauge!("nethical_sla_status", "status" => status.as_str()).set(f64::from(count));
+    let view = stats.rules.view();
+    for (name, objectives) in stats.sla.0.lock().iter() {
+        let Some(targets) = view.tenant(name).and_then(|tenant| tenant.spec.sla) else { continue };
+        objectives.iter().zip(budgets(targets)).for_each(|(objective, ratio)| objective.budget.set(ratio));
     }
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_decision_violates_only_the_latency_targets_that_it_exceeds() {
+        let answered = |ms| Answered { tenant: "t".to_owned(), decided: 4, failed: 1, took: Duration::from_millis(ms) };
+        let found = [200, 201, 501].map(|ms| counts(&answered(ms), SlaTargets::default()));
+        assert_eq!(found, [[(5, 1), (4, 0), (4, 0)], [(5, 1), (4, 4), (4, 0)], [(5, 1), (4, 4), (4, 4)]]);
+    }
+
+    #[test]
+    fn only_a_bounded_number_of_tenants_with_their_own_targets_are_named() {
+        let monitor = Monitor::default();
+        let answered = |tenant: String| Answered { tenant, decided: 1, failed: 0, took: Duration::ZERO };
+        monitor.record(&answered("private".to_owned()), None);
+        (0..2 * SLA_TENANTS_MAX).for_each(|at| monitor.record(&answered(at.to_string()), Some(SlaTargets::default())));
+        let tenants = monitor.0.lock();
+        assert!(tenants.len() == SLA_TENANTS_MAX && tenants.contains_key("") && !tenants.contains_key("private"));
+    }
+}

@@ -85,7 +85,7 @@ pub enum Command {
     /// Test and activate policies, import tool schemas and scan text.
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
-    /// Show decision counts, spending, SLO status and alarms.
+    /// Show decision counts, spending and alarms.
     Stats(stats::StatsArgs),
     /// Query, verify and export the audit trail, and create reports.
     #[command(subcommand)]

@@ -1,5 +1,5 @@
 //! `nethical stats`: counts decisions, blocked actions, approvals and spending. Its subcommands
-//! show service levels and alarms.
+//! show alarms.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,6 @@ use crate::when::TimeArg;
 
 mod alarm;
 mod privacy;
-pub mod sla;
 
 /// See `nethical stats --help`.
 #[derive(Debug, Args)]
@@ -91,8 +90,6 @@ pub struct StatsArgs {
 /// The subcommands of `nethical stats`.
 #[derive(Debug, Subcommand)]
 enum StatsCommand {
-    /// Show availability and latency against each tenant's SLO targets.
-    Sla(sla::SlaArgs),
     /// List alarms about suspicious patterns across a tenant's agents.
     #[command(after_help = alarm::HELP)]
     Alarms(TenantArgs),
@@ -102,7 +99,6 @@ enum StatsCommand {
 pub async fn run(mut args: StatsArgs, format: Format) -> anyhow::Result<()> {
     match args.command.take() {
         None => count(args, format).await,
-        Some(StatsCommand::Sla(args)) => sla::run(args, format).await,
         Some(StatsCommand::Alarms(args)) => alarm::run(args, format).await,
     }
 }

@@ -16,7 +16,7 @@ use super::rules;
 use crate::audit::erase;
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, report, stop};
-use crate::{one_of, when};
+use crate::{fixed_point, one_of, when};
 
 /// Create, list and delete tenants, and set their quarantine rules.
 #[derive(Debug, Subcommand)]
@@ -112,8 +112,9 @@ pub struct PutArgs {
     #[arg(long, value_name = "NAMES")]
     detectors_off: Option<String>,
     /// SLO targets. For example, 99.95,150,400 means that 99.95 % of requests must receive a
-    /// decision, with a p95 latency target of 150 ms and a p99 latency target of 400 ms.
-    #[arg(long, value_parser = crate::stats::sla::targets, value_name = "PERCENT,P95,P99")]
+    /// decision, with a p95 latency target of 150 ms and a p99 latency target of 400 ms. The tenant's
+    /// name then appears in the SLO metrics at /metrics, which needs no credential.
+    #[arg(long, value_parser = sla_targets, value_name = "PERCENT,P95,P99")]
     sla: Option<SlaTargets>,
     /// Whether `nethical stats` returns exact counts or adds differential privacy noise. Each noisy
     /// query uses part of the tenant's privacy budget. Set that budget with
@@ -283,4 +284,39 @@ fn named_ages<'a>(text: &'a str, of: &'a str) -> impl Iterator<Item = Result<(&'
         };
         Ok((name, if age == "forever" { Age::FOREVER } else { read()? }))
     })
+}
+
+/// Parses SLO targets such as `99.95,150,400`: the availability in percent, followed by the p95 and
+/// p99 latencies in milliseconds. The availability is converted to parts per million without
+/// floating-point rounding.
+///
+/// # Errors
+/// Returns a message for the user if the text is malformed or the targets are invalid.
+fn sla_targets(text: &str) -> Result<SlaTargets, String> {
+    let invalid = || "expected PERCENT,P95,P99 such as 99.9,200,500".to_owned();
+    let parts: Vec<&str> = text.split(',').map(str::trim).collect();
+    let [percent, p95, p99] = parts[..] else { return Err(invalid()) };
+    let availability_ppm =
+        fixed_point(percent, 4).ok_or("PERCENT must have at most four decimal places, such as 99.9")?;
+    let number = |text: &str| text.parse::<u32>().map_err(|_| invalid());
+    let targets = SlaTargets { availability_ppm, p95_ms: number(p95)?, p99_ms: number(p99)? };
+    targets.check().map_err(|problem| problem.detail)?;
+    Ok(targets)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slo_targets_are_parsed_without_rounding() {
+        let read = |text| sla_targets(text).map(|t| (t.availability_ppm, t.p95_ms, t.p99_ms));
+        assert_eq!(read("99.95,150,400"), Ok((999_500, 150, 400)));
+        assert_eq!(read("99, 1, 1"), Ok((990_000, 1, 1)));
+        for invalid in
+            ["", "99.9", "100,200,500", "99.99999,1,2", "-1,1,2", "99.9,500,200", "99.9,0,1", ".5,1,2", "9999,1,2"]
+        {
+            assert!(read(invalid).is_err(), "{invalid}");
+        }
+    }
 }

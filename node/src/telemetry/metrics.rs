@@ -34,6 +34,7 @@ use nethical_cluster::notifications::dispatch::{
     DELIVERIES_TOTAL, OLDEST_SECONDS as DELIVERIES_OLDEST_SECONDS, WAITING as DELIVERIES_WAITING,
 };
 use nethical_cluster::runtime::tasks::PANICS_TOTAL;
+use nethical_cluster::stats::sla::{BUDGET_RATIO, EVENTS_TOTAL, VIOLATIONS_TOTAL};
 use nethical_ledger::correlate::Pattern;
 use nethical_os::quic::TransportCounts;
 use nethical_protocol::decision::Verdict;
@@ -225,10 +226,9 @@ declare_metrics! {
     Counter "nethical_canary_verdicts_total", "Decisions during a canary rollout, by policy bundle and verdict";
     Counter "nethical_shadow_verdicts_total",
         "Decisions evaluated by a shadow policy, by the verdicts of the active policy and the shadow policy";
-    Gauge "nethical_sla_budget_used_permille", "Highest share of the error budget that any tenant has used, per mille";
-    Gauge "nethical_sla_status", "Number of tenants, by service level status";
-    Counter "nethical_sla_uncounted_total",
-        "Responses omitted from service level statistics because the node's tracking table was full";
+    Counter EVENTS_TOTAL, "Responses that count towards a service level objective, by tenant and objective";
+    Counter VIOLATIONS_TOTAL, "Responses that missed the target of a service level objective";
+    Gauge BUDGET_RATIO, "Share of the responses that may miss the target of a service level objective";
     Counter NAMES_DROPPED_TOTAL, "Agent names not added to the agent directory because its write queue was full";
     Counter ACTOR_PANICS_TOTAL, "Panics in agent actors; each panic fails one action", zero();
     Counter PANICS_TOTAL, "Background task restarts caused by panics or other failures", zero();

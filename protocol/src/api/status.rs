@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::settings::sla::{SlaList, SlaQuery};
 use crate::status::ClusterStatus;
 
 operations! {
@@ -14,9 +13,6 @@ operations! {
     /// read the whole cluster. A node that has lost quorum still responds, and authenticates
     /// callers against its last known credentials.
     GetStatus: GET "/v1/status" -> ClusterStatus, Open in any;
-
-    /// Compare each tenant's availability and latency with its SLO targets, 100 tenants per page.
-    GetSla: GET "/v1/sla" query: SlaQuery, -> SlaList, Read in (query.tenant);
 }
 
 /// The results of one request, as they count towards a tenant's service level. Errors of the

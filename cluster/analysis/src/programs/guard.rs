@@ -21,7 +21,6 @@ pub const READ_ONLY: &[&str] = &[
     "help",
     "status",
     "stats",
-    "stats sla",
     "stats alarms",
     "policy list",
     "policy show",

@@ -12,7 +12,6 @@ use nethical_protocol::ids::KeyedId;
 use nethical_protocol::request::object;
 use nethical_protocol::settings::privacy::PrivacyMode;
 use nethical_protocol::settings::retention::RetentionAges;
-use nethical_protocol::settings::sla::SlaTargets;
 use nethical_protocol::settings::tiers::TierAges;
 
 use crate::rules::tools::alias_target;
@@ -97,10 +96,5 @@ impl Tenant {
     /// Returns the privacy mode of the tenant's statistics.
     pub fn privacy_mode(&self) -> PrivacyMode {
         self.spec.privacy_mode.unwrap_or_default()
-    }
-
-    /// Returns the tenant's SLO targets.
-    pub fn sla(&self) -> SlaTargets {
-        self.spec.sla.unwrap_or_default()
     }
 }

@@ -12,7 +12,6 @@ use nethical_protocol::control::{HoldScope, HoldSpec, LimitSpec, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::settings::quarantine::QuarantineSpec;
-use nethical_protocol::settings::sla::SlaList;
 use nethical_protocol::status::{ClusterStatus, HomeStatus};
 use serde_json::json;
 
@@ -197,7 +196,6 @@ fn empty_lists() -> Vec<Box<dyn Any>> {
         Box::<PriceTable>::default(),
         Box::<RefusalList>::default(),
         Box::<ReplayPage>::default(),
-        Box::<SlaList>::default(),
         Box::<StatsView>::default(),
         Box::<ReportView>::default(),
         Box::<TierList>::default(),

@@ -169,7 +169,6 @@ fn peer_message(bytes: &[u8]) -> bool {
         stats::alarms::AlarmsRequestV1,
         stats::messages::RefusalsRequestV1,
         stats::privacy::bound::BoundedSumsRequestV1,
-        stats::sla_counts::SlaRequestV1,
         stats::sums::HourRequestV1,
         stats::sums::SumsRequestV1,
         tenants::deletion::AgentsLeftRequestV1,

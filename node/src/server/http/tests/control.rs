@@ -75,13 +75,6 @@ async fn every_control_route_calls_the_service() {
         ("GET", "/v1/audit/keys", Value::Null, "GetVerifierKeys"),
         ("POST", "/v1/audit/keys/rotate", json!({"reason": "yearly", "overlap_s": 60}), ROTATED),
         ("GET", "/v1/status", Value::Null, "GetStatus"),
-        ("GET", "/v1/sla", Value::Null, "GetSla SlaQuery { tenant: None, scope: All, cursor: None }"),
-        (
-            "GET",
-            "/v1/sla?tenant=t&scope=node",
-            Value::Null,
-            "GetSla SlaQuery { tenant: Some(\"t\"), scope: Node, cursor: None }",
-        ),
     ];
     expect_calls(&rig, &cases).await;
 }
@@ -299,10 +292,7 @@ async fn malformed_control_requests_are_refused_before_the_service() {
         ("PUT", format!("/v1/tenants/{long}"), json!({}), 413),
         ("PUT", "/v1/tenants/t".into(), json!({ "placement": "moon" }), 400),
         ("DELETE", "/v1/keys/k1".into(), json!({ "dry_run": true }), 400),
-        ("GET", "/v1/sla?scope=moon".into(), Value::Null, 400),
         ("PUT", "/v1/tenants/t".into(), json!({ "sla": { "p96_ms": 3 } }), 400),
-        ("GET", "/v1/sla?tenat=t".into(), Value::Null, 400),
-        ("GET", format!("/v1/sla?tenant={long}"), Value::Null, 413),
         ("PUT", "/v1/policy/shadow".into(), json!({}), 400),
         ("POST", format!("/v1/policies/{}/activate?canary_percnt=10", "ab".repeat(32)), Value::Null, 400),
         ("POST", format!("/v1/policies/{}/activate?canary_percent=300", "ab".repeat(32)), Value::Null, 400),
