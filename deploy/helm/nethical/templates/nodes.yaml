@@ -121,8 +121,9 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: { path: /readyz, port: health }
-            periodSeconds: 5
+            periodSeconds: 2
             timeoutSeconds: 3
+            failureThreshold: 2
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext: {{- include "nethical.locked" . | nindent 12 }}
           volumeMounts:
