@@ -22,6 +22,7 @@ mod erasure;
 mod erasure_scope;
 mod export;
 mod grants;
+mod haproxy;
 mod holds;
 mod homes;
 mod hook_spend;

@@ -1,0 +1,65 @@
+//! Tests the shipped HAProxy configuration in front of three nodes.
+
+use std::process::Command;
+
+use nethical_launcher::process::Process;
+use nethical_tests::machines::Machines;
+
+const CONFIGURATION: &str = include_str!("../../../deploy/haproxy.cfg");
+
+/// Starts a cluster and HAProxy, and points the commands at HAProxy.
+fn start(machines: &mut Machines) -> Process {
+    let hosts = [(); 3].map(|()| Machines::new_host());
+    let balancer = Machines::new_host();
+    machines.ok(&format!("nethical init zoo --name zoo --region eu-west-1 --host {}", hosts.join(",")));
+    machines.set("NETHICAL_TLS_HTTP", "true");
+    machines.set("NETHICAL_LISTENER_PROXIES", "127.0.0.1");
+    machines.start("zoo", &[1, 2, 3]);
+
+    machines.ok(&format!(
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj /CN=balancer -out public.pem \
+         -keyout key.pem -addext subjectAltName=IP:{balancer} -addext basicConstraints=CA:false && \
+         cat public.pem key.pem >nethical.pem && cp zoo/ca/ca.pem nethical-ca.pem"
+    ));
+    let mut text = CONFIGURATION.replace("/etc/haproxy/", "").replace(":8443", &format!("{balancer}:8443"));
+    for (number, host) in (1..).zip(&hosts) {
+        let name = format!("n{number}.example.org");
+        text = text.replace(&format!("{name}:"), &format!("{host}:")).replace(&name, "localhost");
+    }
+    std::fs::write(machines.path("haproxy.cfg"), text).expect("written");
+    let haproxy = Process::spawn(Command::new("haproxy").args(["-f", "haproxy.cfg"]).current_dir(machines.path("")));
+    let haproxy = haproxy.expect("haproxy is installed");
+
+    machines.set("NETHICAL_ENDPOINT", format!("https://{balancer}:8443"));
+    machines.set("NETHICAL_CA", "public.pem");
+    machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());
+    machines.until("nethical status -o json", r#""condition": "healthy""#);
+    machines.ok("nethical tenant put shop && nethical key create gateway --role gateway --tenant shop >key");
+    haproxy
+}
+
+/// Returns a command that requests `count` decisions from the address `client`, and prints their statuses.
+fn decide(client: &str, key: &str, count: usize) -> String {
+    format!(
+        r#"for _ in $(seq {count}); do curl -s --noproxy '*' --cacert public.pem --interface {client} -o /dev/null \
+        -w '%{{http_code}} ' -H "Authorization: Bearer {key}" -H 'X-Forwarded-For: 127.0.0.8' \
+        --json '{{"agent_id": "a", "kind": "tool_call", "name": "find"}}' $NETHICAL_ENDPOINT/v1/decisions; done"#
+    )
+}
+
+#[test]
+#[ignore = "needs haproxy"]
+fn haproxy_reports_each_client_and_avoids_a_dead_node() {
+    let mut machines = Machines::take();
+    let _haproxy = start(&mut machines);
+
+    // Every client claims to be 127.0.0.8, which must have no effect.
+    machines.ok("nethical cluster block add 127.0.0.7 --reason test");
+    assert_eq!(machines.ok(&decide("127.0.0.7", "$(cat key)", 3)), "403 ".repeat(3));
+    machines.until(&decide("127.0.0.9", "nth_wrong", 10), "403 ");
+    assert_eq!(machines.ok(&decide("127.0.0.8", "nth_wrong", 3)), "401 ".repeat(3), "only the other client is banned");
+
+    machines.ok("nethical node drain 3 --wait");
+    machines.kill("zoo/node-3");
+    assert_eq!(machines.ok(&decide("127.0.0.8", "$(cat key)", 30)), "200 ".repeat(30));
+}
