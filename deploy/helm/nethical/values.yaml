@@ -81,6 +81,9 @@ resources:
 # 30 seconds to shut down.
 drainSeconds: 30
 
+# Allows `helm upgrade` while a pod is not ready. Set this only for an upgrade that repairs the pod.
+upgradeUnready: false
+
 # The whenUnsatisfiable policy for spreading pods across zones and hosts. With DoNotSchedule, a pod
 # stays pending if it cannot be spread evenly.
 spread:
@@ -99,6 +102,8 @@ networkPolicy:
   # Sources that may connect to the client ports, as NetworkPolicy `from` entries. If empty, all
   # sources are allowed.
   clients: []
+  # Sources that may read the metrics, in the same form.
+  monitoring: []
   # Nethical nodes outside this namespace, as NetworkPolicy `from` entries.
   peers: []
 

@@ -14,8 +14,13 @@
   {{- end }}
 {{- end }}
 
-{{/* This check queries the Kubernetes API, so `helm template` skips it. */}}
+{{/* These checks query the Kubernetes API, so `helm template` skips them. */}}
 {{- if lookup "v1" "Namespace" "" .Release.Namespace }}
+  {{- /* The StatefulSet would restart another pod regardless, and a partition could lose its quorum. */}}
+  {{- $status := (lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name).status | default dict }}
+  {{- if and (lt (int $status.readyReplicas) (int $status.replicas)) (not .Values.upgradeUnready) }}
+    {{- fail "a pod is not ready, so restarting another one could stop the cluster: wait, or set upgradeUnready=true" }}
+  {{- end }}
   {{- $secret := include "nethical.secret" . }}
   {{- $files := (lookup "v1" "Secret" .Release.Namespace $secret).data | default dict }}
   {{- range list "admin-token" "ca.pem" }}

@@ -11,7 +11,7 @@ metadata:
   labels: {{- include "nethical.labels" . | nindent 4 }}
 spec:
   # An upgrade keeps the size that the autoscaler has chosen.
-  replicas: {{ $running.replicas | default .Values.nodes | int }}
+  replicas: {{ max (int $running.replicas) (int .Values.nodes) }}
   minReplicas: {{ int .Values.minNodes }}
   region: {{ .Values.region | quote }}
   domain: {{ include "nethical.domain" . }}

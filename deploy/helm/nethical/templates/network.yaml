@@ -21,9 +21,13 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     - ports:
+        - { port: health, protocol: TCP }
+      {{- with .Values.networkPolicy.monitoring }}
+      from: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    - ports:
         - { port: http, protocol: TCP }
         - { port: quic, protocol: UDP }
-        - { port: health, protocol: TCP }
       {{- with .Values.networkPolicy.clients }}
       from:
         - podSelector:

@@ -27,7 +27,7 @@ spec:
       serviceAccountName: {{ include "nethical.account" . }}
       automountServiceAccountToken: false
       {{- include "nethical.pod" . | nindent 6 }}
-      terminationGracePeriodSeconds: {{ add .Values.drainSeconds 30 }}
+      terminationGracePeriodSeconds: {{ add .Values.drainSeconds 35 }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
@@ -124,6 +124,10 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 3
             failureThreshold: 2
+          # Keep serving until the Service has stopped sending new connections to this pod.
+          lifecycle:
+            preStop:
+              exec: { command: [sleep, "5"] }
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext: {{- include "nethical.locked" . | nindent 12 }}
           volumeMounts:
