@@ -32,11 +32,12 @@ use nethical_os::socket::bind_tcp;
 use nethical_policy::default_bundle_text;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::ring::RingNode;
-use nethical_protocol::topology::{Addresses, Topology};
+use nethical_protocol::topology::{Addresses, Member, Topology};
 use nethical_raft::group::Timing;
 
 use crate::ballast::{self, Ballast};
 use crate::bootstrap::files::random;
+use crate::bootstrap::first_start::first_members;
 use crate::bootstrap::settings::Settings;
 use crate::bootstrap::{LEFT, join};
 use crate::certs::{self, Ca, Identity};
@@ -185,7 +186,10 @@ async fn serve_in(
     refuse_duplicate_node(config, known.as_ref(), peer_identity()?).await?;
     let (env, transport) = env(config, scope, disk, keyring.id, Arc::new(file), peer_identity()?)?;
     for topology in known.iter().chain(record.as_ref().map(|record| &record.topology)) {
-        pin_keys(&transport, topology);
+        pin_keys(&transport, &topology.members);
+    }
+    if known.is_none() {
+        pin_keys(&transport, &first_members(&config.data_dir)?);
     }
     let (env, tunnels) = Tunnels::through(env);
     let prepared = Arc::new(Prepared::default());
@@ -242,9 +246,9 @@ async fn serve_in(
     ended
 }
 
-/// Makes the transport require the key that the topology lists for each member.
-fn pin_keys(transport: &QuicPeerTransport, topology: &Topology) {
-    for member in &topology.members {
+/// Makes the transport require the known key of each member.
+fn pin_keys(transport: &QuicPeerTransport, members: &[Member]) {
+    for member in members {
         if let Some(fingerprint) = hex::decode(&member.key_fingerprint).ok().and_then(|bytes| bytes.try_into().ok()) {
             transport.pin_key(member.node, fingerprint);
         }
@@ -255,7 +259,7 @@ fn pin_keys(transport: &QuicPeerTransport, topology: &Topology) {
 async fn follow_keys(transport: Arc<QuicPeerTransport>, mut topology: watch::Receiver<Arc<Topology>>) {
     loop {
         let latest = topology.borrow_and_update().clone();
-        pin_keys(&transport, &latest);
+        pin_keys(&transport, &latest.members);
         if topology.changed().await.is_err() {
             return;
         }

@@ -163,10 +163,12 @@ impl QuicPeerTransport {
         Ok(transport)
     }
 
-    /// Requires the [`key_fingerprint`] of `node` to be `fingerprint` on all new connections. A
-    /// certificate from the CA is then not enough to act as that node.
+    /// Requires the [`key_fingerprint`] of `node` to be `fingerprint` on all new connections, and
+    /// closes incoming connections with another key. A certificate from the CA is then not enough to act
+    /// as that node.
     pub fn pin_key(&self, node: NodeId, fingerprint: [u8; 32]) {
         self.local.pinned_keys.write().insert(node, fingerprint);
+        self.local.close_impostors(node);
     }
 
     /// Starts answering the requests of new nodes (see [`request_join`]). Later calls are ignored.

@@ -4,6 +4,7 @@
 //! ```text
 //! DATA/keyring, kek   the node's keys, unless keys.keyring and keys.kek point elsewhere
 //! DATA/ca.pem         the CA certificate, for clients
+//! DATA/members.json   the members when the node joined, whose keys it pins until it has a topology
 //! DATA/node.toml      the node's id, its first peers and the settings that it inherited
 //! ```
 //!
@@ -16,6 +17,7 @@ use anyhow::Context;
 
 use nethical_cli::output::{Exit, remark, stop};
 use nethical_os::disk::RealDisk;
+use nethical_protocol::topology::Member;
 use nethical_protocol::topology::presets::residency_text;
 
 use super::files::{make, random, replace};
@@ -31,6 +33,19 @@ use crate::keyring::EncryptedKeyringFile;
 /// Header comment of the generated file.
 const HEAD: &str = "Written when this node first started. Environment variables and flags override these settings.";
 
+/// Name of the file that lists the members at the time of joining.
+const MEMBERS_FILE: &str = "members.json";
+
+/// Returns the members that a node learned of when it joined. Returns none for other nodes.
+pub fn first_members(data: &Path) -> anyhow::Result<Vec<Member>> {
+    let path = data.join(MEMBERS_FILE);
+    if !path.exists() {
+        return Ok(Vec::new());
+    }
+    let read = || anyhow::Ok(serde_json::from_slice(&std::fs::read(&path)?)?);
+    read().with_context(|| format!("reading {}", path.display()))
+}
+
 /// Joins the cluster at `join.address`, or creates a new cluster if that is not set. `shared` contains
 /// the settings that the nodes of a new cluster have in common.
 ///
@@ -44,12 +59,13 @@ pub async fn provision(config: &NodeConfig, shared: Settings) -> anyhow::Result<
     let keyring_file = open_unused_keyring(config)?;
 
     let own = host::advertised(config)?;
-    let NewNode { own, peers, mut settings, keyring } = match &config.join_token {
+    let NewNode { own, peers, members, mut settings, keyring } = match &config.join_token {
         Some(token) => join::join(&config.join_addresses.0, token, own).await?,
         None => create_cluster(config, shared, own)?,
     };
     keyring_file.create(&keyring)?;
     replace(&data.join("ca.pem"), keyring.ca_cert_pem.as_bytes())?;
+    replace(&data.join(MEMBERS_FILE), &serde_json::to_vec(&members)?)?;
     settings.extend(settings::identity(&own));
     replace(&data.join(FILE), settings::text(HEAD, &settings, &peers).as_bytes())?;
 
@@ -112,5 +128,5 @@ fn create_cluster(config: &NodeConfig, shared: Settings, own: PeerConfig) -> any
     settings.insert("cluster.bootstrap".to_owned(), true.to_string());
 
     let keyring = keys::for_node(&keys::generate(&config.cluster)?, certs::generate_key()?);
-    Ok(NewNode { peers: vec![own.clone()], own, settings, keyring })
+    Ok(NewNode { peers: vec![own.clone()], members: Vec::new(), own, settings, keyring })
 }

@@ -53,6 +53,8 @@ pub struct NewNode {
     pub own: PeerConfig,
     /// The node and the members that it contacts first.
     pub peers: Vec<PeerConfig>,
+    /// The members at the time of joining, with the fingerprints of their keys.
+    pub members: Vec<Member>,
     /// The settings that the node inherits.
     pub settings: Settings,
     /// The cluster's keys and the node's own key.
@@ -97,10 +99,16 @@ pub async fn join(addresses: &[String], token: &str, own: PeerConfig) -> anyhow:
     let cluster_keys =
         Keyring::decode_encrypted(&transfer_key(token), &sealed).context("decoding the cluster's keys")?;
     let own = PeerConfig { id: response.node, ..own };
-    let mut peers: Vec<PeerConfig> = response.members.into_iter().filter_map(peer_config).collect();
+    let mut peers: Vec<PeerConfig> = response.members.iter().cloned().filter_map(peer_config).collect();
     peers.push(own.clone());
     let settings = settings::joined(response.settings);
-    Ok(NewNode { own, peers, settings, keyring: keys::for_node(&cluster_keys, node_key_pem) })
+    Ok(NewNode {
+        own,
+        peers,
+        members: response.members,
+        settings,
+        keyring: keys::for_node(&cluster_keys, node_key_pem),
+    })
 }
 
 /// Returns the `[[peers]]` entry of a member, unless one of its addresses is unknown.

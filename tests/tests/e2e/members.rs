@@ -97,7 +97,7 @@ fn slow_a_node_joins_receives_replicas_and_deletes_its_data_when_it_leaves() {
     let kept = std::fs::read_dir(&dir).expect("a directory").map(|entry| entry.expect("an entry").file_name());
     assert_eq!(
         kept.collect::<BTreeSet<_>>(),
-        ["ca.pem", "kek", "left", "lock", "node.toml", "state"].map(Into::into).into()
+        ["ca.pem", "kek", "left", "lock", "members.json", "node.toml", "state"].map(Into::into).into()
     );
 
     let (code, _) = cluster.cli(1, &["node", "leave", "3"]).expect("it runs");

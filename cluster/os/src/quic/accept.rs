@@ -98,7 +98,9 @@ impl PeerAcceptor {
         }
         let Some(from) = self.local.authenticate(&connection).filter(|from| *from != self.local.node) else {
             self.local.counters.refused();
-            tracing::warn!(%address, "rejecting a connection whose certificate is not issued for a cluster node");
+            if self.strangers.is_due(self.local.node, self.local.clock.now()) {
+                tracing::warn!(%address, "rejecting a connection whose certificate is not issued for a cluster node");
+            }
             return transport::close(&connection, CLOSE_IDENTITY, "the certificate is not issued for a cluster node");
         };
         if let Some(first) =
@@ -117,6 +119,8 @@ impl PeerAcceptor {
             }
             return;
         }
+        // The node's key may have been pinned since the connection was authenticated.
+        self.local.close_impostors(from);
         self.local.counters.accepted();
         while let Ok((send, receive)) = connection.accept_bi().await {
             let stream = Stream {

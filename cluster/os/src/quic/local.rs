@@ -17,6 +17,7 @@ use super::hello::Hello;
 use super::join::JoinHandler;
 use super::members::Members;
 use super::tls;
+use super::transport::{self, CLOSE_IDENTITY};
 
 /// The local QUIC endpoint and the transport's shared state.
 pub(super) struct LocalEndpoint {
@@ -53,6 +54,13 @@ impl LocalEndpoint {
         let node = tls::node_of_certificate(&certificate)?;
         let pinned = self.pinned_keys.read().get(&node).copied();
         (pinned.is_none() || pinned == tls::key_fingerprint(&certificate)).then_some(node)
+    }
+
+    /// Closes the incoming connections of `node` that do not have its pinned key.
+    pub(super) fn close_impostors(&self, node: NodeId) {
+        for connection in self.members.connections(node).iter().filter(|one| self.authenticate(one).is_none()) {
+            transport::close(connection, CLOSE_IDENTITY, "the certificate is not issued for a cluster node");
+        }
     }
 
     /// Returns the hello frame with which this node identifies itself on a lane.

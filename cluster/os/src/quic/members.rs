@@ -49,16 +49,14 @@ impl Members {
         true
     }
 
+    /// Returns a node's connections.
+    pub(super) fn connections(&self, node: NodeId) -> Vec<Connection> {
+        self.0.lock().get(&node).cloned().unwrap_or_default()
+    }
+
     /// Returns a node's connections that come from an address other than `address`.
     pub(super) fn elsewhere(&self, node: NodeId, address: SocketAddr) -> Vec<Connection> {
-        let members = self.0.lock();
-        members
-            .get(&node)
-            .into_iter()
-            .flatten()
-            .filter(|other| canonical(other.remote_address()) != address)
-            .cloned()
-            .collect()
+        self.connections(node).into_iter().filter(|other| canonical(other.remote_address()) != address).collect()
     }
 
     /// Unregisters a closed connection.

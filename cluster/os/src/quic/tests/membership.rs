@@ -206,6 +206,20 @@ async fn a_certificate_from_the_ca_cannot_impersonate_a_node_whose_key_is_pinned
 }
 
 #[tokio::test]
+async fn pinning_a_key_closes_the_connections_of_an_impostor() {
+    let authority = Authority::new();
+    let one = Node::start(&authority, 1);
+    let impostor = Node::start(&authority, 2);
+    let _heard = [Echo::serve(&one), Echo::serve(&impostor)];
+    introduce(&[&one, &impostor], &[]);
+    impostor.call(1, Lane::Decide, b"x", LONG).await.expect("no key is pinned yet");
+
+    let (genuine, _) = authority.issue("node-2.nethical");
+    one.transport.pin_key(NodeId(2), key_fingerprint(&genuine[0]).expect("a certificate"));
+    why_no_answer(&impostor, 1).await;
+}
+
+#[tokio::test]
 async fn a_join_request_is_sent_only_to_a_node_of_the_pinned_ca() {
     let authority = Authority::new();
     let other = Authority::new();
