@@ -47,7 +47,7 @@ pub fn first_members(data: &Path) -> anyhow::Result<Vec<Member>> {
 }
 
 /// Joins the cluster at `join.address`, or creates a new cluster if that is not set. `shared` contains
-/// the settings that the nodes of a new cluster have in common.
+/// this node's settings that other nodes can inherit.
 ///
 /// # Errors
 /// Fails with exit code 3 if the directory belongs to an existing node, or the cluster refuses the node.
@@ -60,7 +60,13 @@ pub async fn provision(config: &NodeConfig, shared: Settings) -> anyhow::Result<
 
     let own = host::advertised(config)?;
     let NewNode { own, peers, members, mut settings, keyring } = match &config.join_token {
-        Some(token) => join::join(&config.join_addresses.0, token, own).await?,
+        Some(token) => {
+            let mut node = join::join(&config.join_addresses.0, token, own).await?;
+            // Do not store a setting that this node has itself. Removing it later would have no effect.
+            let is_identity = |path: &str| path.starts_with("cluster.") || path == "listener.admin_token";
+            node.settings.retain(|path, _| is_identity(path) || !shared.contains_key(path));
+            node
+        }
         None => create_cluster(config, shared, own)?,
     };
     keyring_file.create(&keyring)?;

@@ -23,15 +23,16 @@ fn create(machines: &mut Machines, more: &str) -> String {
 #[test]
 fn nodes_join_concurrently_with_one_token_and_restart_without_it() {
     let mut machines = Machines::take();
-    let first = create(&mut machines, "NETHICAL_CLUSTER_REPLACE_AFTER_S=77");
+    let first = create(&mut machines, "NETHICAL_CLUSTER_REPLACE_AFTER_S=77 NETHICAL_LOG_LEVEL=warn");
     machines.ok("nethical tenant put shop && nethical node token create --region eu-west-1 >token");
     let hosts = [("n2", Machines::new_host()), ("n3", Machines::new_host())];
     for (name, host) in &hosts {
-        let own = variables(name, host, "eu-west-1");
+        let own = variables(name, host, "eu-west-1") + " NETHICAL_LOG_LEVEL=warn";
         machines.start_with(name, &format!("{own} NETHICAL_JOIN_ADDRESS={first} NETHICAL_JOIN_TOKEN=$(cat token)"));
     }
     machines.until("nethical status", "survives any one node");
     assert_eq!(machines.ok("grep -h '^replace_after_s' n[23]/node.toml"), "replace_after_s = 77\n".repeat(2));
+    assert_eq!(machines.run("grep '^level' n[23]/node.toml").0, 1, "a node's own settings are not stored");
     assert_eq!(machines.run("grep -r -e $NETHICAL_TOKEN -e $(cat token) n1 n2 n3").0, 1, "no node stores a token");
     let members = machines.json("nethical node list")["members"].clone();
     assert!((0..3).all(|at| members[at]["key_fingerprint"].as_str().is_some_and(|key| key.len() == 64)), "{members}");
