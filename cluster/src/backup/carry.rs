@@ -14,6 +14,7 @@ use nethical_protocol::settings::retention::{RetentionClass, RetentionSpec};
 
 use crate::backup::repository::{BackupError, BackupResult};
 use crate::rules::compiled::Prepared;
+use crate::rules::credentials::admin_token_id;
 use crate::rules::ended::{DeletedTenant, TenantErasedV1};
 use crate::rules::legal_holds::LegalHoldV1;
 use crate::rules::signing_keys::EventPosition;
@@ -44,6 +45,7 @@ pub(super) fn apply(state: &mut ControlState, commands: Vec<ControlCommandV1>, n
 /// Returns the commands that carry the changes between `point` and `newest` over to `point`.
 pub(super) fn commands(point: &ControlView, newest: &ControlView, now_ns: u64) -> Vec<ControlCommandV1> {
     let mut commands = revocations(point, newest);
+    commands.extend(later_admin_tokens(point, newest));
     commands.extend(removals(point, newest).into_iter().map(|(_, command)| command));
     commands.extend(legal_holds(point, newest));
     commands.extend(longer_retention(point, newest));
@@ -100,6 +102,21 @@ fn deletion(point: &ControlView, deleted: &DeletedTenant) -> Vec<ControlCommandV
 fn revocations(point: &ControlView, newest: &ControlView) -> Vec<ControlCommandV1> {
     let withdrawn = point.credentials().all().filter(|held| is_withdrawn(held, newest));
     withdrawn.map(|held| ControlCommandV1::RevokeCredential { id: held.id.clone(), keep_children: true }).collect()
+}
+
+/// Registers the admin tokens that were added after `point`, and revokes those that are no longer
+/// permanent. A restored node would otherwise register its configured token as a new one.
+fn later_admin_tokens(point: &ControlView, newest: &ControlView) -> Vec<ControlCommandV1> {
+    let known: Vec<_> = point.credentials().admin_tokens().collect();
+    let later = newest.credentials().admin_tokens().filter(|mark| !known.contains(mark));
+    let mut commands = Vec::new();
+    for (earlier, mark) in (known.len()..).zip(later) {
+        commands.push(ControlCommandV1::AddAdminToken(mark.clone()));
+        if !newest.credentials().admin_keys().any(|key| key.mark == *mark && key.until_ns == 0) {
+            commands.push(ControlCommandV1::RevokeCredential { id: admin_token_id(earlier), keep_children: true });
+        }
+    }
+    commands
 }
 
 /// Returns whether a credential has been revoked or rotated in `newest`.
@@ -240,6 +257,18 @@ mod tests {
 
     fn put_tenant(name: &str) -> ControlCommandV1 {
         ControlCommandV1::PutTenant { spec: TenantSpec::named(name), wrapped_key: wrapped_key() }
+    }
+
+    #[test]
+    fn an_admin_token_that_was_added_and_revoked_after_the_point_cannot_be_registered_again() {
+        let add = |token| ControlCommandV1::AddAdminToken(mark_of(token));
+        let revoke = ControlCommandV1::RevokeCredential { id: admin_token_id(1), keep_children: false };
+        let point = after(&ControlState::default(), vec![add("first")]);
+        let newest = after(&point, vec![add("leaked"), revoke, add("current")]);
+
+        let started = after(&restored(&point, &newest), vec![add("leaked")]);
+        let valid: Vec<_> = started.credentials().admin_keys().map(|key| key.mark.clone()).collect();
+        assert_eq!(valid, [mark_of("first"), mark_of("current")]);
     }
 
     fn put_key(id: &str) -> ControlCommandV1 {

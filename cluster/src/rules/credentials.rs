@@ -324,12 +324,8 @@ pub(super) fn add_admin_token(state: &ControlState, mark: &CredentialMatch) -> O
         return None;
     }
 
-    let id = match held.admin_tokens.len() {
-        0 => ADMIN_TOKEN_ID.to_owned(),
-        count => format!("{ADMIN_TOKEN_ID}-{}", count + 1),
-    };
     let credential = Credential {
-        id,
+        id: admin_token_id(held.admin_tokens.len()),
         name: ADMIN_TOKEN_ID.to_owned(),
         role: Role::Root,
         tenant: String::new(),
@@ -343,6 +339,11 @@ pub(super) fn add_admin_token(state: &ControlState, mark: &CredentialMatch) -> O
         lineage: Lineage { is_by_cluster: true, ..Lineage::default() },
     };
     Some(EventV1::Credential { credential, replaces: None })
+}
+
+/// Returns the id of the admin token that is registered after `earlier` others.
+pub(crate) fn admin_token_id(earlier: usize) -> String {
+    if earlier == 0 { ADMIN_TOKEN_ID.to_owned() } else { format!("{ADMIN_TOKEN_ID}-{}", earlier + 1) }
 }
 
 /// Returns the revision at which a tenant named a new API key, or 0 if no tenant named it. A key
