@@ -28,7 +28,6 @@ use nethical_protocol::topology::Topology;
 
 use crate::control::ControlClient;
 use crate::control::messages::{ChangeRequestV1, ChangeResponseV1, ChangeRulesV1, KIND_NUDGE};
-use crate::control::rate_limits::account_of;
 use crate::replicas::ControlReplica;
 use crate::replicas::leaders::{CALL_TIMEOUT, confirmed_leader, control_leader, update_control_hint};
 use crate::rules::compiled::Owner;
@@ -59,9 +58,7 @@ impl ChangeRequestV1 {
         client.topology.bootstrap_record().ok_or(LeaderError::NotLeader(None))?;
         let view = client.rules.view();
         let tenant = view.credentials().get(&self.by).map(|asking| asking.tenant.as_str());
-        if let Some(account) = account_of(&self, tenant) {
-            client.rate_limits.count(&account, client.env.clock.now())?;
-        }
+        client.rate_limits.charge(&self, tenant, client.env.clock.now())?;
         let change = complete(&client, &control, self.change, from).await?;
         Ok(propose_as_leader(&client, &control, &self.by, change).await?)
     }

@@ -18,14 +18,25 @@ use crate::rules::tenant_policies::BundleChangeV1;
 const BURST: u32 = 2_048;
 /// Time that it takes to regain the capacity for one change.
 const CHANGE_COST: Duration = Duration::from_secs(1);
+/// Number of logins that one credential can make in a burst.
+const LOGIN_BURST: u32 = 256;
+/// Time that it takes a credential to regain the capacity for one login.
+const LOGIN_COST: Duration = Duration::from_secs(10);
 
 /// Limits the rate of changes per account (see `account_of`). Used only while this node leads the
 /// control group.
-pub struct RateLimits(RateLimiter<String>);
+pub struct RateLimits {
+    changes: RateLimiter<String>,
+    /// Logins per credential, so that one credential cannot use up its tenant's logins.
+    logins: RateLimiter<String>,
+}
 
 impl Default for RateLimits {
     fn default() -> Self {
-        Self(RateLimiter::new(CHANGE_COST * (BURST - 1)))
+        Self {
+            changes: RateLimiter::new(CHANGE_COST * (BURST - 1)),
+            logins: RateLimiter::new(LOGIN_COST * (LOGIN_BURST - 1)),
+        }
     }
 }
 
@@ -37,7 +48,7 @@ impl Default for RateLimits {
 /// other changes.
 ///
 /// The tenant of an OIDC token is not known here, so each token holder gets a separate account.
-pub(crate) fn account_of(request: &ChangeRequestV1, tenant: Option<&str>) -> Option<String> {
+fn account_of(request: &ChangeRequestV1, tenant: Option<&str>) -> Option<String> {
     let what = match &request.change {
         // Even a read-only credential can log in, so logins are limited for every credential.
         ChangeRulesV1::Command(ControlCommandV1::StartSession(session)) => {
@@ -57,12 +68,25 @@ pub(crate) fn account_of(request: &ChangeRequestV1, tenant: Option<&str>) -> Opt
 }
 
 impl RateLimits {
+    /// Charges a request to its accounts. `tenant` is the tenant of the requesting API key.
+    ///
+    /// # Errors
+    /// Returns `overloaded` if an account has exceeded its rate limit.
+    pub(crate) fn charge(&self, request: &ChangeRequestV1, tenant: Option<&str>, now: Duration) -> Result<(), Problem> {
+        if let ChangeRulesV1::Command(ControlCommandV1::StartSession(session)) = &request.change {
+            let refused =
+                |_| Problem::new(Code::Overloaded, "too many logins with this credential").retry_after_ms(10_000);
+            self.logins.try_charge(session.credential.clone(), LOGIN_COST, now).map_err(refused)?;
+        }
+        account_of(request, tenant).map_or(Ok(()), |account| self.count(&account, now))
+    }
+
     /// Charges one change to `account`.
     ///
     /// # Errors
     /// Returns `overloaded` if the account has exceeded its rate limit.
-    pub(crate) fn count(&self, account: &str, now: Duration) -> Result<(), Problem> {
-        self.0.try_charge(account.to_owned(), CHANGE_COST, now).map_err(|_| {
+    fn count(&self, account: &str, now: Duration) -> Result<(), Problem> {
+        self.changes.try_charge(account.to_owned(), CHANGE_COST, now).map_err(|_| {
             let detail = format!("too many changes to the {account}; the limit is 1 per second, in bursts of {BURST}");
             Problem::new(Code::Overloaded, detail).retry_after_ms(1_000)
         })
@@ -74,6 +98,7 @@ mod tests {
     use nethical_protocol::control::{HoldScope, HoldSpec};
 
     use super::*;
+    use crate::rules::sessions::SessionV1;
 
     #[test]
     fn an_account_with_too_many_changes_is_throttled_and_others_are_not() {
@@ -85,6 +110,27 @@ mod tests {
         assert!(rate_limits.count("greedy", at(999)).is_err());
         let later = (0..100).filter(|turn| rate_limits.count("greedy", at(1_000 + turn * 100)).is_ok()).count();
         assert_eq!(later, 10, "one a second");
+    }
+
+    #[test]
+    fn one_credential_cannot_use_up_the_logins_of_its_tenant() {
+        let rate_limits = RateLimits::default();
+        let log_in = |credential: &str| {
+            let (id, digest, encrypted_token, since_ns) = Default::default();
+            let session = SessionV1 {
+                id,
+                digest,
+                credential: credential.into(),
+                tenant: "bank".into(),
+                encrypted_token,
+                since_ns,
+            };
+            let request =
+                ChangeRequestV1 { by: credential.into(), change: ControlCommandV1::StartSession(session).into() };
+            rate_limits.charge(&request, Some("bank"), Duration::ZERO).is_ok()
+        };
+        assert_eq!((0..9_999).filter(|_| log_in("auditor")).count() as u32, LOGIN_BURST);
+        assert!(log_in("operator"));
     }
 
     #[test]
