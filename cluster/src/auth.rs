@@ -29,6 +29,7 @@ use crate::runtime::rpc::rpcs;
 pub mod admin_keys;
 pub mod credentials;
 pub mod issuer_keys;
+mod secrets;
 pub mod sessions;
 pub mod tickets;
 pub mod tokens;

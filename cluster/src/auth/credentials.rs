@@ -15,7 +15,8 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::GROUPS_MAX;
 
 use crate::agents::homes;
-use crate::auth::tokens::{is_token, refused};
+use crate::auth::secrets::{check_valid, random_id_and_secret};
+use crate::auth::tokens::is_token;
 use crate::auth::{Auth, admin_keys, sessions};
 use crate::control::backed_up::{AwaitBackupRequestV1, backed_up};
 use crate::control::change::{await_revision, submit_change_as};
@@ -58,13 +59,8 @@ fn identify_in(auth: &Auth, view: &ControlView, proof: &Proof) -> Result<Caller,
     match proof {
         Proof::Key(text) if is_token(text) => auth.tokens.caller(view, &*auth.env.clock, text),
         Proof::Session(secret) => sessions::identify(auth, view, secret),
-        _ => check(auth, view.credentials().proven(proof)).map(caller_of),
+        _ => check_valid(auth, view.credentials().proven(proof)).map(caller_of),
     }
-}
-
-/// Returns the caller of a stored credential. Fails if it has been revoked or has expired.
-pub(super) fn caller_with_id(auth: &Auth, view: &ControlView, id: &str) -> Result<Caller, Problem> {
-    check(auth, view.credentials().get(id)).map(caller_of)
 }
 
 /// Fails if the caller's credential or login session has been revoked or has expired.
@@ -77,16 +73,7 @@ pub fn check_caller(auth: &Auth, caller: &Caller) -> Result<(), Problem> {
     }
     match &caller.token {
         Some(token) => auth.tokens.check(&view, &*auth.env.clock, caller, token),
-        None => check(auth, view.credentials().get(&caller.credential)).map(drop),
-    }
-}
-
-/// Fails unless the credential was found and has not expired.
-fn check<'a>(auth: &Auth, found: Option<&'a Credential>) -> Result<&'a Credential, Problem> {
-    match found {
-        Some(held) if held.is_valid(auth.env.clock.wall_ns()) => Ok(held),
-        Some(_) => Err(refused("the credential has expired")),
-        None => Err(refused("the credential is unknown or revoked")),
+        None => check_valid(auth, view.credentials().get(&caller.credential)).map(drop),
     }
 }
 
@@ -230,13 +217,4 @@ fn fresh(auth: &Auth, role: Role) -> (String, String) {
         _ => format!("{KEY_PREFIX}{id}_{secret}"),
     };
     (id, key)
-}
-
-/// Generates a 48-bit id and a 256-bit secret, both in hex.
-pub(super) fn random_id_and_secret(auth: &Auth) -> (String, String) {
-    let mut id = [0; 6];
-    let mut secret = [0; 32];
-    auth.env.scope.fill(&mut id);
-    auth.env.scope.fill(&mut secret);
-    (hex::encode(id), hex::encode(secret))
 }

@@ -16,8 +16,9 @@ use nethical_audit::keys::{decrypt_secret, encrypt_secret};
 use nethical_protocol::control::caller::{Caller, DEVELOPER, forbidden};
 use nethical_protocol::error::Problem;
 
+use crate::auth::Auth;
+use crate::auth::secrets::{check_valid, random_id_and_secret};
 use crate::auth::tokens::refused;
-use crate::auth::{Auth, credentials};
 use crate::control::change::{await_revision, submit_change_as};
 use crate::rules::ControlCommandV1;
 use crate::rules::sessions::{SessionV1, Sessions};
@@ -39,7 +40,7 @@ pub struct LocalSessions {
 
 /// Starts a session for `caller`, and returns its secret.
 pub async fn start(auth: &Auth, caller: &Caller) -> Result<String, Problem> {
-    let (id, random) = credentials::random_id_and_secret(auth);
+    let (id, random) = random_id_and_secret(auth);
     let secret = format!("{id}_{random}");
     // Each key encrypts one message, so the nonce can be constant.
     let encrypt = |token: &str| encrypt_secret(&token_key(&secret), 0, [0; 12], &id, token.as_bytes());
@@ -135,7 +136,7 @@ fn caller_of(auth: &Auth, view: &ControlView, session: &SessionV1, secret: &str)
     let caller = if session.credential == DEVELOPER {
         Caller::root(DEVELOPER)
     } else if session.encrypted_token.is_empty() {
-        credentials::caller_with_id(auth, view, &session.credential)?
+        crate::rules::credentials::caller_of(check_valid(auth, view.credentials().get(&session.credential))?)
     } else {
         let token = decrypt_secret(&token_key(secret), &session.id, &session.encrypted_token).ok_or_else(ended)?;
         auth.tokens.caller(view, &*auth.env.clock, &String::from_utf8_lossy(&token))?

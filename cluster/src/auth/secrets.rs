@@ -1,0 +1,25 @@
+//! Helpers that API keys and login sessions share.
+
+use nethical_protocol::control::Credential;
+use nethical_protocol::error::Problem;
+
+use crate::auth::Auth;
+use crate::auth::tokens::refused;
+
+/// Fails unless the credential was found and has not expired.
+pub(super) fn check_valid<'a>(auth: &Auth, found: Option<&'a Credential>) -> Result<&'a Credential, Problem> {
+    match found {
+        Some(held) if held.is_valid(auth.env.clock.wall_ns()) => Ok(held),
+        Some(_) => Err(refused("the credential has expired")),
+        None => Err(refused("the credential is unknown or revoked")),
+    }
+}
+
+/// Generates a 48-bit id and a 256-bit secret, both in hex.
+pub(super) fn random_id_and_secret(auth: &Auth) -> (String, String) {
+    let mut id = [0; 6];
+    let mut secret = [0; 32];
+    auth.env.scope.fill(&mut id);
+    auth.env.scope.fill(&mut secret);
+    (hex::encode(id), hex::encode(secret))
+}
