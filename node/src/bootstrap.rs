@@ -12,11 +12,11 @@ use std::path::Path;
 use nethical_audit::keys::Keyring;
 
 use crate::config::PeerConfig;
+use crate::files;
 
-pub mod files;
+pub mod advertise;
 pub mod first_start;
 pub mod home;
-pub mod host;
 pub mod join;
 pub mod keys;
 pub mod plan;

@@ -16,6 +16,7 @@ use nethical_protocol::ring::RingNode;
 pub mod admin_token;
 pub mod check;
 pub mod file;
+pub mod join_token;
 pub mod keys;
 pub mod load;
 pub mod networks;

@@ -29,8 +29,8 @@ use nethical_cli::when;
 use nethical_launcher::process::{Process, log_tail};
 use nethical_protocol::ids::NodeId;
 
-use crate::bootstrap::host;
 use crate::config::PeerConfig;
+use crate::host;
 
 pub mod child;
 pub mod clock;

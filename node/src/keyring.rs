@@ -26,8 +26,8 @@ use nethical_audit::keys::{KEY_BYTES, Keyring};
 use nethical_cli::files::{read_text, replace_durably};
 use nethical_env::KeyringFile;
 
-use crate::bootstrap::files::{random, replace, shred};
 use crate::config::NodeConfig;
+use crate::files::{random, replace, shred};
 
 /// The keyring file and the key that decrypts it.
 #[derive(Clone)]

@@ -18,6 +18,8 @@ mod config;
 mod demo;
 mod dev;
 mod drain;
+mod files;
+mod host;
 mod keyring;
 mod policy_sandbox;
 #[cfg(test)]

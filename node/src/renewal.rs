@@ -17,9 +17,9 @@ use tokio::sync::watch;
 use nethical_cli::connect::certificates::load_certificates;
 use nethical_cli::files::read_text;
 
-use crate::bootstrap::host;
 use crate::certs::{Ca, Identity, expiry_s, load_key};
 use crate::config::NodeConfig;
+use crate::host;
 use crate::server::{listen, quic, tls};
 use crate::telemetry::metrics::SECONDS_LEFT;
 

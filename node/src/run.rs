@@ -36,12 +36,12 @@ use nethical_protocol::topology::{Addresses, Member, Topology};
 use nethical_raft::group::Timing;
 
 use crate::ballast::{self, Ballast};
-use crate::bootstrap::files::random;
 use crate::bootstrap::first_start::first_members;
 use crate::bootstrap::settings::Settings;
 use crate::bootstrap::{LEFT, join};
 use crate::certs::{self, Ca, Identity};
 use crate::config::{NodeConfig, PeerConfig, admin_token};
+use crate::files::random;
 use crate::keyring::EncryptedKeyringFile;
 use crate::output::{Exit, stop};
 use crate::renewal::ListenerTls;

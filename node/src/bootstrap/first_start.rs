@@ -20,14 +20,14 @@ use nethical_os::disk::RealDisk;
 use nethical_protocol::topology::Member;
 use nethical_protocol::topology::presets::residency_text;
 
-use super::files::{make, random, replace};
 use super::join::{self, NewNode};
+use super::keys;
 use super::plan::TIMERS_BETWEEN_REGIONS;
 use super::settings::{self, Settings};
-use super::{host, keys};
 use crate::certs;
 use crate::config::provisioned::FILE;
 use crate::config::{NodeConfig, PeerConfig};
+use crate::files::{make, random, replace};
 use crate::keyring::EncryptedKeyringFile;
 
 /// Header comment of the generated file.
@@ -58,7 +58,7 @@ pub async fn provision(config: &NodeConfig, shared: Settings) -> anyhow::Result<
     let _lock = disk.lock().with_context(|| format!("locking the data directory {}", data.display()))?;
     let keyring_file = open_unused_keyring(config)?;
 
-    let own = host::advertised(config)?;
+    let own = super::advertise::advertised(config)?;
     let NewNode { own, peers, members, mut settings, keyring } = match &config.join_token {
         Some(token) => {
             let mut node = join::join(&config.join_addresses.0, token, own).await?;

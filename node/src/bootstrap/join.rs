@@ -21,16 +21,17 @@ use nethical_cluster::membership::new_nodes::{self, JoinRequest};
 use nethical_env::Clock;
 use nethical_env::clock::RealClock;
 use nethical_os::quic::{JoinError, JoinHandler, request_join};
-use nethical_protocol::control::JOIN_TOKEN_PREFIX;
 use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::{Addresses, Member};
 
-use super::files::random;
+use super::keys;
 use super::settings::{self, Settings};
-use super::{host, keys};
 use crate::certs;
 use crate::config::PeerConfig;
+use crate::config::join_token::ca_fingerprint;
+use crate::files::random;
+use crate::host;
 
 /// How long a new node keeps trying to reach the cluster.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
@@ -59,20 +60,6 @@ pub struct NewNode {
     pub settings: Settings,
     /// The cluster's keys and the node's own key.
     pub keyring: Keyring,
-}
-
-/// Returns the fingerprint of the cluster's CA, which is the last part of a join token.
-///
-/// # Errors
-/// Returns a message, without the token, if the text does not have the format of a join token.
-pub fn ca_fingerprint(token: &str) -> Result<[u8; 32], String> {
-    let parts: Vec<&str> = token.strip_prefix(JOIN_TOKEN_PREFIX).unwrap_or_default().split('_').collect();
-    let fingerprint = match parts[..] {
-        [_id, _secret, fingerprint] => hex::decode(fingerprint).ok().and_then(|bytes| bytes.try_into().ok()),
-        _ => None,
-    };
-    fingerprint
-        .ok_or_else(|| "this is not a complete join token; create one with `nethical node token create`".to_owned())
 }
 
 fn transfer_key(token: &str) -> [u8; 32] {
@@ -228,18 +215,4 @@ fn check_reachable(membership: &Membership, peer: &str) -> Result<(), Problem> {
         return Err(Problem::new(Code::InvalidChange, detail));
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_complete_join_token_has_a_fingerprint() {
-        let token = format!("nthj_4f1c9a27d0e3_{}_{}", "00".repeat(32), "07".repeat(32));
-        assert_eq!(ca_fingerprint(&token), Ok([7; 32]));
-        for other in [&token[..token.len() - 2], &token.replace("nthj", "nth"), ""] {
-            assert!(ca_fingerprint(other).is_err(), "{other}");
-        }
-    }
 }

@@ -14,8 +14,8 @@ use anyhow::Context;
 use nethical_audit::keys::Keyring;
 use nethical_audit::keys::keyring::parse_kek;
 
-use super::files::{random, replace};
 use crate::certs::{self, Ca};
+use crate::files::{random, replace};
 
 /// The id of the first key-encryption key.
 const FIRST_KEK_ID: u32 = 1;

@@ -15,13 +15,12 @@ use nethical_protocol::topology::home::{HomeSpec, SurvivalGoal};
 use nethical_protocol::topology::presets::{ANYWHERE, Residency};
 use nethical_protocol::topology::{RoundTrips, Topology};
 
-use super::files::{new_admin_token, replace, take_empty};
 use super::settings::{Settings, of_home, settings};
-use super::{REPLICAS, host, provision};
+use super::{REPLICAS, provision};
 use crate::config::{PeerConfig, admin_token};
+use crate::files::{new_admin_token, replace, take_empty};
+use crate::host::{self, PORTS};
 
-/// The HTTP, QUIC and peer ports of the first node on a host.
-pub const PORTS: [u16; 3] = [8000, 9000, 9100];
 /// Maximum number of initial nodes. With more nodes on one host, the QUIC ports would overlap the
 /// peer ports.
 const INITIAL_MEMBERS_MAX: u64 = (PORTS[2] - PORTS[1]) as u64;
@@ -42,7 +41,7 @@ pub(super) const HEAD: &str = "Written by `nethical init`. Run `nethical config 
 pub struct Plan {
     /// Name of the cluster. It is part of the identifier of every audit log and cannot be changed
     /// later.
-    #[arg(long, value_name = "NAME", value_parser = name, required_unless_present = "restore")]
+    #[arg(long, value_name = "NAME", value_parser = host::cluster_name, required_unless_present = "restore")]
     pub name: Option<String>,
     /// Comma-separated regions in which the nodes run. Each region gets a home with the same name.
     /// A home is a set of partitions whose leaders run in one region.
@@ -90,15 +89,6 @@ pub struct Plan {
     /// --residency. The region must be one that --residency allows.
     #[arg(long, value_name = "REGION", requires = "backup", value_parser = host::region)]
     pub backup_region: Option<String>,
-}
-
-/// Validates a cluster name, which becomes part of the identifier of every audit log.
-pub fn name(text: &str) -> Result<String, String> {
-    let is_fine = |letter: char| letter.is_ascii_alphanumeric() || ['-', '.', '_'].contains(&letter);
-    match (1..=64).contains(&text.len()) && text.chars().all(is_fine) {
-        true => Ok(text.to_owned()),
-        false => Err("use 1 to 64 characters: letters, digits, '-', '.' and '_'".to_owned()),
-    }
 }
 
 /// Returns the given token, or generates a random token if `text` is [`GENERATED`].
@@ -266,9 +256,9 @@ mod tests {
 
     #[test]
     fn a_cluster_name_must_be_valid_in_a_log_origin() {
-        assert!(name("zoo-1.eu_west").is_ok());
+        assert!(host::cluster_name("zoo-1.eu_west").is_ok());
         for bad in ["", "a b", "a+b", "a/b", &"x".repeat(65)] {
-            assert!(name(bad).is_err(), "{bad}");
+            assert!(host::cluster_name(bad).is_err(), "{bad}");
         }
     }
 

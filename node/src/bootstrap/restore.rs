@@ -31,15 +31,16 @@ use nethical_os::quic::find_duplicate;
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::topology::{Member, Topology};
 
-use super::files::{make, replace, take_empty};
 use super::home::ClusterDirectory;
 use super::plan::{HEAD, Plan, TOKEN};
+use super::provision_with;
 use super::settings::{self, Settings};
-use super::{host, provision_with};
 use crate::backup::{failure, offline};
 use crate::certs::{self, Ca};
 use crate::config::PeerConfig;
 use crate::config::keys::{HomeStores, parse_home_stores};
+use crate::files::{make, replace, take_empty};
+use crate::host;
 
 /// Name of the restore report file in the new cluster directory.
 pub const REPORT: &str = "restore-report.json";

@@ -7,10 +7,11 @@ use nethical_protocol::settings::tiers::TierSchedule;
 use nethical_protocol::topology::home::HomeSpec;
 use nethical_protocol::topology::presets::residency_text;
 
-use super::{files, host};
 use crate::config::file::Setting;
 use crate::config::keys::{KEYS, Kind};
 use crate::config::{Origin, PeerConfig, admin_token};
+use crate::files;
+use crate::host;
 
 /// Further settings that a new node does not inherit. The `cluster.*` settings in this list concern
 /// the bootstrap, in which a new node takes no part. `keys.kek_command` prints a key that decrypts only

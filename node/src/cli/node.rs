@@ -14,7 +14,7 @@ use nethical_cli::member::MemberCommand;
 use nethical_cli::output::{Exit, Format, remark, stop, warn_if_unoptimised};
 
 use super::block_on;
-use crate::bootstrap::{first_start, host, settings};
+use crate::bootstrap::{first_start, settings};
 use crate::config::check::open_listener;
 use crate::config::provisioned::Provisioning;
 use crate::config::{Layers, Severity, environment};
@@ -176,7 +176,7 @@ fn run_node(args: NodeArgs) -> anyhow::Result<()> {
 
     // The stored addresses are those of the first start, and a container may have new ones each time.
     if loaded.provisioning == Provisioning::Done || config.host.is_some() {
-        let own = host::advertised(&config)?;
+        let own = crate::bootstrap::advertise::advertised(&config)?;
         config.peers.iter_mut().filter(|peer| peer.id == own.id).for_each(|peer| *peer = own.clone());
     }
     crate::run::run_node(config, settings::shared(&loaded.effective))

@@ -24,7 +24,8 @@ use nethical_protocol::topology::home::{HomeSpec, SurvivalGoal, check_place_name
 use nethical_protocol::topology::presets::Residency;
 
 use super::{LogFormat, PeerConfig, admin_token};
-use crate::bootstrap::{host, join, plan};
+use crate::config::join_token;
+use crate::host;
 use Kind::{
     ActionKinds, Flag, Id, Integer, Listen, Networks, Objects, ObjectsByHome, Path, Region, Regions, Text, Url,
     Witnesses, Word, Zone,
@@ -454,12 +455,12 @@ pub fn fault(kind: Kind, value: &str) -> Option<String> {
         Text | Path if value.trim().is_empty() => Some("must not be empty".to_owned()),
         Text if value.len() > 256 => Some("must be at most 256 bytes long".to_owned()),
         Text | Path => None,
-        Kind::ClusterName => plan::name(value).err(),
+        Kind::ClusterName => host::cluster_name(value).err(),
         Kind::Host => host::parse(value).err(),
         Kind::Hosts => host::parse_list(value).err(),
         Kind::Addresses if value.trim().is_empty() => Some("must not be empty".to_owned()),
         Kind::Addresses => host::parse_addresses(value).err(),
-        Kind::JoinToken => join::ca_fingerprint(value).err(),
+        Kind::JoinToken => join_token::ca_fingerprint(value).err(),
         Kind::Token => admin_token::check_token(value).err(),
         Kind::AdminToken => admin_token::check(value).err(),
         Listen => value

@@ -12,8 +12,8 @@ use nethical_protocol::topology::presets::ANYWHERE;
 
 use super::file::{Content, RawPeer, Setting};
 use super::{ConfigProblem, Origin, Severity, keys};
-use crate::bootstrap::host;
-use crate::bootstrap::plan::PORTS;
+use crate::host;
+use crate::host::PORTS;
 
 /// Name of the file in the data directory that stores the node's identity.
 pub const FILE: &str = "node.toml";

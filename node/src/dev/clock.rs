@@ -19,8 +19,8 @@ use futures::future::BoxFuture;
 use nethical_env::{Clock, RealClock};
 
 use super::provision::CLUSTER;
-use crate::bootstrap::files::replace;
 use crate::config::NodeConfig;
+use crate::files::replace;
 
 const FILE: &str = "clock-behind";
 

@@ -12,8 +12,8 @@ use nethical_cli::connect::local::{TOKEN_FILE, token_in};
 use nethical_cli::output::{Exit, stop};
 
 use super::NodePlace;
-use crate::bootstrap::files::{new_admin_token, replace};
 use crate::bootstrap::home;
+use crate::files::{new_admin_token, replace};
 
 /// A directory that is locked until this value is dropped.
 #[derive(Debug)]

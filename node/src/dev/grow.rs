@@ -11,7 +11,8 @@ use nethical_protocol::topology::MemberState;
 
 use super::control_socket::Done;
 use super::{DevCluster, directory, provision};
-use crate::bootstrap::{files, join, keys, settings};
+use crate::bootstrap::{join, keys, settings};
+use crate::files;
 
 /// Timeout for requesting the member list from one node. It is needed because that node may be
 /// unresponsive.

@@ -16,11 +16,11 @@ use nethical_protocol::topology::home::HomeSpec;
 
 use super::directory::DevDirectory;
 use super::{DevOptions, NodePlace};
-use crate::bootstrap::files::replace;
 use crate::bootstrap::home::ClusterDirectory;
 use crate::bootstrap::settings::{self, Settings};
 use crate::bootstrap::{self, REPLICAS};
 use crate::config::PeerConfig;
+use crate::files::replace;
 
 /// Name of every development cluster.
 pub const CLUSTER: &str = "nethical-dev";

@@ -13,8 +13,8 @@ use anyhow::Context;
 
 use crate::ballast;
 use crate::bootstrap::LEFT;
-use crate::bootstrap::files::shred;
 use crate::config::NodeConfig;
+use crate::files::shred;
 
 /// Subdirectories of the data directory that contain partition data or keys.
 const DIRECTORIES: [&str; 7] = ["wal", "snap", "audit", "sums", "text", "keys", "sled"];

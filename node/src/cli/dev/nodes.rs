@@ -12,9 +12,9 @@ use nethical_cli::output::{self, Exit, Format, stop};
 use nethical_cli::when;
 use nethical_protocol::ids::NodeId;
 
-use crate::bootstrap::host;
 use crate::dev::child::readiness;
 use crate::dev::control_socket::{ControlRequest, Done, send_command};
+use crate::host;
 
 /// How often to check whether the new node is ready.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

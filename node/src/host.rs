@@ -1,17 +1,21 @@
-//! Parses host, region and zone names, and derives a node's listen addresses from its advertised
+//! Parses cluster, host, region and zone names, and derives a node's listen addresses from its advertised
 //! addresses.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
-
-use anyhow::Context;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use nethical_protocol::topology::home::check_place_name;
 
-use super::plan::PORTS;
-use crate::config::{NodeConfig, PeerConfig};
+/// The HTTP, QUIC and peer ports of the first node on a host.
+pub const PORTS: [u16; 3] = [8000, 9000, 9100];
 
-/// An address outside every real network (RFC 5737), which therefore uses the default route.
-const BEYOND_THE_GATEWAY: &str = "203.0.113.1:9";
+/// Validates a cluster name, which becomes part of the identifier of every audit log.
+pub fn cluster_name(text: &str) -> Result<String, String> {
+    let is_fine = |letter: char| letter.is_ascii_alphanumeric() || ['-', '.', '_'].contains(&letter);
+    match (1..=64).contains(&text.len()) && text.chars().all(is_fine) {
+        true => Ok(text.to_owned()),
+        false => Err("use 1 to 64 characters: letters, digits, '-', '.' and '_'".to_owned()),
+    }
+}
 
 /// Validates a host name or IP address given on the command line.
 pub fn parse(text: &str) -> Result<String, String> {
@@ -41,36 +45,6 @@ pub fn parse_addresses(text: &str) -> Result<Vec<String>, String> {
         .filter(|one| !one.is_empty())
         .map(|one| address(one).ok_or_else(|| invalid(one)))
         .collect()
-}
-
-/// Returns the `[[peers]]` entry with which a node advertises its listeners.
-///
-/// The host is `node.host`. By default, it is the IP address in `listen.peer`, or else the local
-/// address from which this machine reaches the cluster.
-pub fn advertised(config: &NodeConfig) -> anyhow::Result<PeerConfig> {
-    let host = match &config.host {
-        Some(host) => host.clone(),
-        None if !config.peer_listen.ip().is_unspecified() => config.peer_listen.ip().to_string(),
-        None => {
-            let others = config.peers.iter().filter(|peer| peer.id != config.node).map(|peer| &peer.peer);
-            let mut targets = others.chain(&config.join_addresses.0).map(String::as_str).chain([BEYOND_THE_GATEWAY]);
-            let found = targets.find_map(source_address);
-            found.context("cannot determine this machine's IP address; set node.host")?.to_string()
-        }
-    };
-    let [peer, http, quic] =
-        [config.peer_listen, config.http_listen, config.quic_listen].map(|listen| with_port(&host, listen.port()));
-    Ok(PeerConfig { id: config.node, region: config.region.clone(), zone: config.zone.clone(), peer, http, quic })
-}
-
-/// Returns the local IP address that the routing table selects for `target`. Sends no packet.
-#[allow(clippy::disallowed_methods, reason = "a node finds its address before it has an `Env`")]
-fn source_address(target: &str) -> Option<IpAddr> {
-    let target: SocketAddr = target.to_socket_addrs().ok()?.next()?;
-    let any: IpAddr = if target.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0)).ok()?;
-    socket.connect(target).ok()?;
-    Some(socket.local_addr().ok()?.ip())
 }
 
 /// Validates a region name given on the command line.

@@ -1,4 +1,4 @@
-//! File helpers for bootstrapping. Files and directories are created with owner-only permissions.
+//! Helpers for a node's key and configuration files. Files and directories are created with owner-only permissions.
 #![allow(clippy::disallowed_methods, reason = "these directories are made before a node runs in them")]
 
 use std::io::{self, ErrorKind, Write};
