@@ -4,9 +4,11 @@
 //! found through the audit index. It therefore does not have to scan individual decisions. If any
 //! partition's data is unavailable, the request fails instead of producing an incomplete report.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::future::try_join_all;
+use itertools::Itertools;
 
 use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::report::{self, KEY_NAME};
@@ -17,6 +19,7 @@ use nethical_protocol::api::{
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::time::{ABSOLUTE, absolute, rfc3339};
+use nethical_protocol::topology::Topology;
 
 use crate::api::Handlers;
 use crate::audit::proofs::{Proofs, publish};
@@ -72,6 +75,7 @@ async fn create(reports: Arc<Reports>, asked: ReportRequest) -> Result<ReportVie
     let own = EntryQuery { tenant: named, home: home.clone(), from_ns: from, to_ns: to, ..Default::default() };
     let lists = Box::pin(lists::read(&stats.reader, own, partitions[0])).await?;
     let policies = policies::read(&stats.rules, &tenant, &lists.changes, to_ns)?;
+    let locations = locations_of(&stats.topology.now(), &partitions);
     // Fetch the audit logs' signed checkpoints last, so that they cover all records that were read
     // for the report.
     let notes =
@@ -84,8 +88,26 @@ async fn create(reports: Arc<Reports>, asked: ReportRequest) -> Result<ReportVie
     let times = [("from", from_ns), ("to", to_ns), ("made", made_ns)];
     facts.extend(times.map(|(name, at_ns)| format!("{name} {}", rfc3339(at_ns))));
     facts.extend(logs.iter().map(|log| format!("log {} {} {}", log.origin, log.size, hex::encode(log.root))));
-    let content = Document { cluster, tenant, home, from_ns, to_ns, made_ns, counts, lists, policies, logs }.render();
+    let content =
+        Document { cluster, tenant, home, from_ns, to_ns, made_ns, counts, lists, policies, logs, locations }.render();
     Ok(ReportView { html: report::sign(&content, &facts, &signing::signers_named(signer, KEY_NAME)?) })
+}
+
+/// Returns the rows of [`Document::locations`] for the homes of `partitions`. A node that has yet to
+/// delete its replica still counts.
+fn locations_of(topology: &Topology, partitions: &[GroupId]) -> Vec<Vec<String>> {
+    let mut regions: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for placement in partitions.iter().filter_map(|group| topology.placement(*group)) {
+        let nodes = placement.wanted.iter().chain(&placement.former);
+        regions.entry(&placement.home).or_default().extend(nodes.map(|node| topology.region(*node)));
+    }
+
+    let row = |(name, regions): (&str, BTreeSet<&str>)| {
+        let residency = topology.home(name).map(|home| home.spec.residency.join(", "));
+        let allowed = residency.filter(|allowed| !allowed.is_empty()).unwrap_or_else(|| "Any".to_owned());
+        vec![name.to_owned(), regions.iter().join(", "), allowed]
+    };
+    regions.into_iter().map(row).collect()
 }
 
 fn malformed(detail: impl Into<String>) -> Problem {

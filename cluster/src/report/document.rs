@@ -21,6 +21,8 @@ const CONTENT_SECURITY_POLICY: &str =
 const TIME: (&str, &str) = ("Time (UTC)", "word");
 const CHANGE_COLUMNS: [(&str, &str); 5] =
     [TIME, ("Revision", "word"), ("Change", "text"), ("Values", "code"), ("By credential", "text")];
+const LOCATION_COLUMNS: [(&str, &str); 3] =
+    [("Home", "word"), ("Regions with replicas", "text"), ("Regions allowed by the residency", "text")];
 /// One cent in millionths of a currency.
 const CENT: u64 = 10_000;
 
@@ -67,6 +69,8 @@ pub struct Document {
     pub lists: Lists,
     pub policies: Vec<Version>,
     pub logs: Vec<Checkpoint>,
+    /// For each home: its name, the regions that store its records, and its residency.
+    pub locations: Vec<Vec<String>>,
 }
 
 fn minute(at_ns: u64) -> String {
@@ -374,6 +378,11 @@ impl Document {
                 ". The logs below may also contain entries for other tenants and periods."
             }
             (table("Audit logs at the time of the report", &columns, &rows))
+            (table("Where the records are stored", &LOCATION_COLUMNS, &self.locations))
+            p {
+                "These are the locations of the replicas at the time of the report. Backups, records in the cold and "
+                "archive tiers, and exports are stored elsewhere."
+            }
         }
     }
 }

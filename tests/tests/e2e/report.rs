@@ -23,5 +23,6 @@ fn a_report_shows_the_rules_of_a_policy_and_tenant_wide_holds() {
     let (before, changes) = html.split_once(". Policy and key changes</h2>").expect("a section on changes");
     assert!(changes.contains(&format!(" of {date} by {author} (now active)")), "{changes}");
     assert!(changes.contains(">the furnace is closed<"), "{changes}");
+    assert!(changes.contains(r#"">eu-west-1</td><td class="text">Any<"#), "the region and its residency: {changes}");
     assert!(before.contains(">hold placed in foundry<"), "{before}");
 }
