@@ -21,8 +21,9 @@ use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::lifecycle::State;
 use crate::residency::{Residency, VisiblePartitions};
-use crate::rules::ControlMachine;
 use crate::rules::cache::Rules;
+use crate::rules::{ControlEntryV1, ControlMachine};
+use crate::runtime::applied_version::AppliedVersion;
 use crate::runtime::backup_state::BackupState;
 use crate::runtime::machine::MachineStatus;
 use crate::runtime::options::Options;
@@ -67,7 +68,24 @@ pub struct ControlReplica {
     pub machine: Arc<Mutex<ControlMachine>>,
 }
 
+impl ControlReplica {
+    /// Encodes an entry that this replica proposes as the leader. Until the first topology change, only
+    /// the bootstrap record in `topology` contains the cluster version.
+    pub(crate) fn encode(&self, entry: &ControlEntryV1, topology: &TopologyWatch) -> Bytes {
+        let initial = topology.bootstrap_record().map(|record| record.topology.version).unwrap_or_default();
+        entry.to_bytes(self.machine.lock().version.get().max(initial))
+    }
+}
+
 impl LocalReplicas {
+    /// Returns the cluster version that this node's replica of a group has reached.
+    pub fn version(&self, group: GroupId) -> Option<AppliedVersion> {
+        match group {
+            GroupId::CONTROL => self.control.read().as_ref().map(|control| control.machine.lock().version),
+            group => self.partition(group).map(|replica| replica.machine.lock().version),
+        }
+    }
+
     /// Returns the data residency rules of all homes, based on this node's current topology.
     pub fn residency(&self) -> Residency {
         Residency::new(&self.topology, &self.options)

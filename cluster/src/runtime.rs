@@ -1,6 +1,7 @@
 //! Infrastructure shared by all of a node's subsystems (called *features*): node options, topology,
 //! Raft log timestamps, RPC and supervised tasks.
 
+pub mod applied_version;
 pub mod backup_state;
 pub mod bootstrap;
 pub mod cbor;
@@ -18,6 +19,7 @@ mod reachability;
 pub mod relay;
 pub mod report;
 pub mod rpc;
+pub mod saved_version;
 pub mod spans;
 pub(crate) mod state_file;
 pub mod tasks;

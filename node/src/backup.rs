@@ -11,6 +11,7 @@ use nethical_cluster::backup::offline::Offline;
 use nethical_cluster::backup::repository::{BackupError, Repository};
 use nethical_cluster::runtime::options::BackupLocation;
 use nethical_env::{BackupStores, Clock, ObjectStorage, RealClock, Scope};
+use nethical_ledger::version::SUPPORTED;
 use nethical_os::disk::{RealBlockingPool, RealDisk};
 use nethical_os::objects::{RealObjectStorage, StoreLocation};
 
@@ -43,7 +44,7 @@ pub fn offline(location: BackupLocation, keyring: Keyring, dir: &Path) -> anyhow
     let pool = Arc::new(RealBlockingPool::default());
     let repository = Repository::new(open_stores(&location, &clock)?, location, &keyring, scope.clone(), pool.clone());
     let disk = Arc::new(RealDisk::new(dir).with_context(|| format!("opening {}", dir.display()))?);
-    Ok(Offline { repository, keyring, clock, scope, pool, disk })
+    Ok(Offline { repository, keyring, supported: SUPPORTED, clock, scope, pool, disk })
 }
 
 /// Converts a backup error to a command error. The exit code is 1 if an object store is

@@ -88,11 +88,13 @@ mod tests {
             state,
             addresses: Addresses::default(),
             key_fingerprint: String::new(),
+            release: None,
         };
         let view = MemberView { member, reachable: true, replicas: 4, pending_deletions: vec![] };
         Ok(MemberList {
             cluster_id: String::new(),
             keyring_id: String::new(),
+            version: Default::default(),
             epoch: 1,
             members: vec![view],
             moves: vec![],

@@ -62,3 +62,9 @@ pub fn main(build: Build) -> ExitCode {
         }
     }
 }
+
+/// Describes this binary.
+fn release() -> nethical_protocol::version::Release {
+    let number = env!("CARGO_PKG_VERSION").to_owned();
+    nethical_protocol::version::Release { number, versions: nethical_ledger::version::SUPPORTED }
+}

@@ -392,6 +392,7 @@ fn options(config: &NodeConfig) -> Options {
         // These are set once the keyring has been opened.
         key_fingerprint: String::new(),
         ca_fingerprint: String::new(),
+        release: crate::release(),
         pid: std::process::id(),
         nodes,
         addresses: config.peers.iter().map(addresses).collect(),

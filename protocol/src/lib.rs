@@ -38,6 +38,7 @@ pub mod taxonomy;
 pub mod text;
 pub mod time;
 pub mod topology;
+pub mod version;
 pub mod wildcard;
 
 /// Returns `true` if `value` is the default of its type, such as 0 or `false`. Used with

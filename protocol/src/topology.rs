@@ -28,6 +28,7 @@ use utoipa::ToSchema;
 use crate::ids::{GroupId, NodeId, Slot};
 use crate::probe;
 use crate::ring::RingNode;
+use crate::version::{ClusterVersion, Release};
 use home::{Handoff, HandoffDecision, Home, HomeSpec, check_place_name};
 use restore::Restore;
 
@@ -115,6 +116,9 @@ pub struct Member {
     /// Empty until the key is known.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key_fingerprint: String,
+    /// The binary that the node ran when it last reported to the cluster. Absent until it has done so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<Release>,
 }
 
 impl Member {
@@ -129,6 +133,7 @@ impl Member {
             presumed_dead: false,
             addresses: Addresses::default(),
             key_fingerprint: String::new(),
+            release: None,
         }
     }
 }
@@ -223,6 +228,9 @@ pub struct Topology {
     /// The cluster's history of restores from backup, oldest first. Each restore started a new era,
     /// whose number is part of every later decision id.
     pub restores: Vec<Restore>,
+    /// The cluster version. It never decreases.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub version: ClusterVersion,
 }
 
 /// A change to the topology.
@@ -361,6 +369,15 @@ pub enum Change {
     /// Records that the cluster was restored from backup onto other nodes. Only the restore
     /// procedure writes this change, while no node is running.
     Restored(Box<Topology>),
+    /// Records that a member runs a different binary.
+    ReleaseAnnounced {
+        /// The member's id.
+        node: NodeId,
+        /// The binary that it runs now.
+        release: Release,
+    },
+    /// Raises the cluster version by one. Every member must support the new version.
+    Finalized(ClusterVersion),
 }
 
 impl Topology {
@@ -454,7 +471,8 @@ impl Topology {
             Change::Admitted(member) if member.node != self.next_node() || member.state != MemberState::Joining => {
                 Err(format!("the id of the next new member must be {}, not {}", self.next_node(), member.node))
             }
-            Change::Admitted(Member { region, zone, key_fingerprint, .. }) => {
+            Change::Admitted(Member { region, zone, key_fingerprint, release, .. }) => {
+                release.iter().try_for_each(|release| release.versions.check(self.version))?;
                 if !key_fingerprint.is_empty() && self.members.iter().any(|one| one.key_fingerprint == *key_fingerprint)
                 {
                     return Err("the key of the new node already belongs to another node".to_owned());
@@ -516,7 +534,31 @@ impl Topology {
             Change::HandoffDecided { id, decision } => self.check_handoff_decided(*id, *decision),
             Change::HandoffEnded { id, moved } => self.check_handoff_ended(*id, moved),
             Change::Restored(_) => Err("a running cluster cannot be restored from a backup".to_owned()),
+            Change::ReleaseAnnounced { node, release } => {
+                Ok(self.expect_member(*node)?.release.as_ref() != Some(release))
+            }
+            Change::Finalized(version) => self.check_finalized(*version),
         }
+    }
+
+    fn check_finalized(&self, version: ClusterVersion) -> Result<bool, String> {
+        if version <= self.version {
+            return Ok(false);
+        }
+        if version != self.version.next() {
+            return Err(format!("the next cluster version is {}, not {version}", self.version.next()));
+        }
+
+        for Member { node, release, .. } in self.present() {
+            let release = release.as_ref().ok_or_else(|| format!("node {node} has not reported its release yet"))?;
+            if !release.versions.contains(version) {
+                return Err(format!(
+                    "node {node} runs release {}, which does not support cluster version {version}; upgrade or remove it",
+                    release.number
+                ));
+            }
+        }
+        Ok(true)
     }
 
     fn check_placed(&self, placement: &Placement, wanted: &[NodeId]) -> Result<bool, String> {
@@ -648,6 +690,10 @@ impl Topology {
             Change::HandoffDecided { id, decision } => self.decide_handoff(*id, *decision),
             Change::HandoffEnded { id, moved } => self.end_handoff(*id, moved),
             Change::Restored(restored) => self.clone_from(restored),
+            Change::ReleaseAnnounced { node, release } => {
+                self.with_member(*node, |member| member.release = Some(release.clone()));
+            }
+            Change::Finalized(version) => self.version = *version,
         }
     }
 

@@ -24,10 +24,12 @@ use nethical_cluster::service::ClusterService;
 use nethical_cluster::start;
 use nethical_env::{Clock, Env, Scope, Transport};
 use nethical_fakes::{DiskLatency, MemoryDisk, MemoryKv};
+use nethical_ledger::version;
 use nethical_os::presence::PresenceTable;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;
 use nethical_protocol::topology::Topology;
+use nethical_protocol::version::{Release, VersionRange};
 
 use crate::engine::clock::SimClock;
 use crate::engine::rng;
@@ -102,6 +104,8 @@ struct Machine {
     forgiven_until: Duration,
     /// Whether a file was corrupted since the node last stopped.
     is_corrupt: bool,
+    /// Whether the next release is installed, which supports one more cluster version.
+    has_next_release: bool,
     incarnations: u64,
 }
 
@@ -188,6 +192,7 @@ impl Fleet {
                     ailing: BTreeSet::new(),
                     forgiven_until: Duration::ZERO,
                     is_corrupt: false,
+                    has_next_release: false,
                     incarnations: 0,
                 },
             );
@@ -370,6 +375,18 @@ impl Fleet {
         if may_start {
             self.start(node);
         }
+    }
+
+    /// Installs the next release on a machine, or else the current one. It runs from the next start.
+    pub fn install(&self, node: NodeId, is_next: bool) {
+        self.with(node, |machine| machine.has_next_release = is_next);
+    }
+
+    /// Returns the release that is installed on a machine.
+    pub fn release(&self, node: NodeId) -> Release {
+        let is_next = self.with(node, |machine| machine.has_next_release);
+        let newest = if is_next { version::NEXT } else { version::SUPPORTED.oldest };
+        Release { number: format!("0.{newest}.0"), versions: VersionRange { newest, ..version::SUPPORTED } }
     }
 
     /// Marks the start of a disk fault. While it is active, the node may exit without causing a

@@ -256,7 +256,7 @@ mod tests {
     }
 
     /// The expected version digest of a new agent. Nodes that run different releases compare these
-    /// digests, so a change to the digest requires a new `APPLY_VERSION`.
+    /// digests, so a change to the digest requires a new cluster version.
     const PINNED: &str = "1e0758e08318ee78";
 
     #[test]

@@ -25,14 +25,11 @@ use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber, Slot};
 use nethical_protocol::limits::{APPROVAL_ANY_MAX, REQUEST_SKEW_MAX_MS};
 use nethical_protocol::probe;
 use nethical_protocol::settings::quarantine::HoldEffect;
+use nethical_protocol::version::ClusterVersion;
 
 use crate::delivery::{CursorV1, NoticeV1};
 use crate::file_state::FileState;
 use crate::subject::{BodyEncryptionV1, KeyUseV1, PunctureV1, RewrapV1, RotationV1};
-
-/// Version of the state machine logic. This release writes it into every new Raft entry. The logic
-/// of an older version must be kept for as long as a log may contain entries of that version.
-pub const APPLY_VERSION: u16 = 1;
 
 impl HeaderV1 {
     /// Returns the tenant whose agents caused the command, or `None` if an administrator or the
@@ -66,8 +63,8 @@ impl HeaderV1 {
 /// One Raft entry of a partition.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct EntryV1 {
-    /// Version of the state machine logic that must be used to apply this entry.
-    pub apply_version: u16,
+    /// The cluster version whose rules apply to this entry. The leader sets it.
+    pub version: ClusterVersion,
     /// Raft term in which the entry was proposed. If the entry is committed in a different term,
     /// all of its commands are rejected as stale.
     pub term: u64,

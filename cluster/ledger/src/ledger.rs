@@ -4,9 +4,8 @@
 //! An entry contains a timestamp (its *log time*) and a list of commands. Each command produces one
 //! outcome, which is the same on every replica. If a command must be audited, its first execution
 //! is also assigned a position in the audit log (a *leaf index*). Refusing a command is a normal
-//! outcome, not an error. The only error is an entry that requires a version of the state machine
-//! logic (an *apply version*) that this release does not support. The replica must then stop,
-//! because its state would otherwise diverge from the other replicas.
+//! outcome, not an error. A rule that differs between releases depends on the cluster version in the
+//! entry, never on the release of the node (see [`crate::version`]).
 //!
 //! This code must not use clocks, random numbers, floats or hash maps, and it has no side effects.
 //! The `decide` module documents the order of the checks for a decision. Before the commands of an
@@ -19,15 +18,14 @@ use std::sync::{Arc, LazyLock};
 use nethical_protocol::canary::Canary;
 use nethical_protocol::control::Placement;
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
+use nethical_protocol::version::ClusterVersion;
 use nethical_protocol::{probe, sometimes};
 
 use crate::agent::quarantine::QuarantineRules;
 use crate::agent::release::ReleaseApprovals;
 use crate::agent::{AgentEntry, AgentFacts, AgentKey};
 use crate::approval::Approvals;
-use crate::command::{
-    APPLY_VERSION, ActorKeys, CommandV1, CostV1, CountersV1, EntryV1, HeaderV1, LeaseKey, RequestKey,
-};
+use crate::command::{ActorKeys, CommandV1, CostV1, CountersV1, EntryV1, HeaderV1, LeaseKey, RequestKey};
 use crate::dedup::{Dedup, DedupBounds};
 use crate::delivery::Deliveries;
 use crate::destinations::{DestinationTable, KnownDestinations};
@@ -127,12 +125,6 @@ pub enum ExpiredKindV1 {
     Approval(ApprovalResolvedV1),
 }
 
-/// Error for an entry whose apply version this release does not support. The replica must stop
-/// instead of skipping the entry, because other replicas may be able to apply it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the Raft entry requires state machine version {0}, but this release supports only version {APPLY_VERSION}")]
-pub struct UnknownApplyVersion(pub u16);
-
 /// The replicated state of one partition.
 ///
 /// The ledger uses about 750 B per agent, 110 B per counter (up to 600 B for a rolling window) and
@@ -178,6 +170,8 @@ pub struct Ledger {
     /// Items that have expired since the last call to [`Ledger::take_expired`]. They are not part
     /// of the replicated state.
     lapsed: Vec<ExpiredItem>,
+    /// The cluster version of the entry that is being applied. It is not part of the replicated state.
+    version: ClusterVersion,
     /// Expiry timers, ordered by log time. This index is derived from the holds in `agents` and
     /// `holds`, from `reservations` and from `approvals`. Those tables are bounded, so the index is
     /// bounded too.
@@ -222,6 +216,7 @@ impl Ledger {
             staged: Vec::new(),
             ownership: Ownership::default(),
             lapsed: Vec::new(),
+            version: ClusterVersion::FIRST,
             timers: BTreeSet::new(),
             is_behind_snapshot: false,
         }
@@ -233,16 +228,13 @@ impl Ledger {
     /// An entry that was proposed in a different term changes nothing, not even log time, because
     /// its proposer is no longer the leader.
     ///
-    /// # Errors
-    /// Returns [`UnknownApplyVersion`] if this release does not support the entry's apply version.
-    pub fn apply_entry(&mut self, log_term: u64, entry: &EntryV1) -> Result<Vec<Applied>, UnknownApplyVersion> {
-        if entry.apply_version != APPLY_VERSION {
-            return Err(UnknownApplyVersion(entry.apply_version));
-        }
+    /// The caller must have checked that this build supports the entry's cluster version.
+    pub fn apply_entry(&mut self, log_term: u64, entry: &EntryV1) -> Vec<Applied> {
+        self.version = entry.version;
         if entry.term != log_term && !probe::planted("older-term-accepted") {
             sometimes!(true, "an entry of another term was refused");
             let stale = Applied { outcome: OutcomeV1::Stale(Stale::Term), leaf_index: None };
-            return Ok(vec![stale; entry.commands.len()]);
+            return vec![stale; entry.commands.len()];
         }
         self.advance(entry.now_ns);
         if std::mem::take(&mut self.is_behind_snapshot) && probe::planted("double-apply") {
@@ -252,7 +244,7 @@ impl Ledger {
             self.dedup = dedup;
             self.next_leaf = next_leaf;
         }
-        Ok(entry.commands.iter().map(|command| self.apply(entry.now_ns, command)).collect())
+        entry.commands.iter().map(|command| self.apply(entry.now_ns, command)).collect()
     }
 
     /// Returns the items that have expired since the last call, in order of expiry. Call this after

@@ -28,3 +28,4 @@ pub mod share;
 pub mod snapshot;
 pub mod subject;
 pub mod taint;
+pub mod version;

@@ -307,7 +307,7 @@ mod tests {
     async fn a_pinned_snapshot_loses_a_deleted_tenants_key_and_can_still_be_restored() {
         let log = LogId { group: GroupId::CONTROL, era: 1 };
         let store = AuditStore::open(Arc::new(MemoryDisk::new()), "test", log).await.expect("it opens");
-        let mut machine = ControlMachine::new(ClusterLog::new("test", store));
+        let mut machine = ControlMachine::new(ClusterLog::new("test", store), Default::default());
         let shop_key = wrap(&[7; 32], 1, [1; 12], &[8; 32]);
         let shop = ControlCommandV1::PutTenant { spec: TenantSpec::named("shop"), wrapped_key: shop_key };
         machine.state = after(&ControlState::default(), vec![put_tenant("bank"), shop, put_key("a1")]);

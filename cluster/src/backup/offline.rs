@@ -15,6 +15,7 @@ use nethical_ledger::command::{CommandV1, EntryV1, HeaderV1};
 use nethical_protocol::api::LostRecords;
 use nethical_protocol::ids::{ControlRevision, GroupId, LogId, NodeId};
 use nethical_protocol::topology::Topology;
+use nethical_protocol::version::VersionRange;
 use nethical_raft::log_store::{LogStore, is_blank};
 use nethical_raft::repair::Salvage;
 use nethical_raft::snapshot::{SealBarrier, SnapshotStore};
@@ -42,6 +43,8 @@ pub struct Offline {
     pub repository: Repository,
     /// The cluster's keyring.
     pub keyring: Keyring,
+    /// The cluster versions that this binary supports.
+    pub supported: VersionRange,
     /// The source of time.
     pub clock: Arc<dyn Clock>,
     /// Spawns tasks and provides random numbers.
@@ -216,13 +219,16 @@ impl Offline {
     pub(super) async fn replay_state(&self, backup: &GroupBackup, era: u32, head: HeadV1) -> BackupResult<Replayed> {
         let cluster = &self.repository.cluster;
         let group = backup.group;
+        for version in [head.base.summary.version, head.summary.version] {
+            self.supported.check(version).map_err(refused)?;
+        }
         let (manifest, seed, snapshot) = read_base(backup, &head.base).await?;
         let store = AuditStore::restore(self.disk.clone(), cluster, LogId { group, era }, &seed, &*self.clock).await?;
         let differs = |what| refused(format!("the backup of partition {group} is inconsistent: {what}"));
         if store.stored() != head.base.summary.tree {
             return Err(differs("the root hash of the audit segments does not match the snapshot"));
         }
-        let source = Source::new(cluster, store)?;
+        let source = Source::new(cluster, store, self.supported)?;
         source.with(|machine| machine.restore(&snapshot))?;
         drop((seed, snapshot));
         for batch in &head.batches {
@@ -498,7 +504,7 @@ impl StoppedNode<'_> {
     async fn replay(&self, group: GroupId, revision_max: ControlRevision) -> BackupResult<(Source, Option<String>)> {
         let Offline { repository, clock, pool, disk, .. } = self.offline;
         let store = AuditStore::open(disk.clone(), &repository.cluster, self.topology.log(group)).await?;
-        let source = Source::new(&repository.cluster, store)?;
+        let source = Source::new(&repository.cluster, store, self.offline.supported)?;
         let no_barrier: SealBarrier = Arc::new(|_| Box::pin(async { Ok(()) }));
         let snapshot = SnapshotStore::new(disk.clone(), clock.clone(), pool.clone(), group, no_barrier).load().await?;
         let mut next = 0;

@@ -37,6 +37,7 @@ use nethical_env::{BackupStores, BlockingPool, Env, Fault, ObjectError, ObjectSt
 use nethical_protocol::ids::{ControlRevision, GroupId};
 use nethical_protocol::probe;
 use nethical_protocol::topology::Topology;
+use nethical_protocol::version::ClusterVersion;
 use nethical_raft::group::RESTORED_POSITION;
 
 use crate::runtime::bootstrap::BootstrapRecordV1;
@@ -131,6 +132,8 @@ message! {
         pub cleared_revision: ControlRevision,
         /// Ids of the key-encryption keys that still wrap other keys in this state.
         pub rings: Vec<u64>,
+        /// The cluster version of this state.
+        pub version: ClusterVersion,
     }
 
     /// A base, which is a full backup of a group: a snapshot and the audit log up to that snapshot.

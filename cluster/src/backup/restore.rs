@@ -19,7 +19,7 @@ use sha2::{Digest, Sha256};
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::backup::Seed;
 use nethical_env::Clock;
-use nethical_ledger::command::{APPLY_VERSION, CommandV1, EntryV1, HeaderV1};
+use nethical_ledger::command::{CommandV1, EntryV1, HeaderV1};
 use nethical_ledger::ledger::{EraOpened, Ledger, reconcile_leases, reconcile_slots};
 use nethical_protocol::action::money;
 use nethical_protocol::api::LostRecords;
@@ -378,7 +378,7 @@ impl Offline {
     async fn empty_partition(&self, log: LogId) -> BackupResult<Source> {
         let cluster = &self.repository.cluster;
         let store = AuditStore::restore(self.disk.clone(), cluster, log, &Seed::default(), &*self.clock).await?;
-        Ok(Source::new(cluster, store)?)
+        Ok(Source::new(cluster, store, self.supported)?)
     }
 
     /// Writes the initial state of every Raft group to the target, with the audit segments and keys
@@ -483,7 +483,7 @@ fn apply_rules(machines: &Machines, view: &ControlView, now_ns: u64) -> BackupRe
 fn apply_command(machine: &mut PartitionMachine, command: CommandV1, now_ns: u64) -> BackupResult<()> {
     let (term, index) = RESTORED_POSITION;
     let now_ns = now_ns.max(machine.ledger.now_ns() + 1);
-    let entry = EntryV1 { apply_version: APPLY_VERSION, term, now_ns, commands: vec![command] };
+    let entry = EntryV1 { version: machine.version.get(), term, now_ns, commands: vec![command] };
     let payload = rkyv::to_bytes::<rkyv::rancor::Error>(&entry).expect("encoding into memory cannot fail");
     machine.apply(term, index, &payload.into_vec().into(), false)?;
     Ok(())

@@ -21,6 +21,7 @@ use nethical_audit_store::AuditStore;
 use nethical_audit_store::backup::{ClosedFile, Seed};
 use nethical_env::{BlockingPool, Clock, Fault, run_blocking};
 use nethical_protocol::ids::{ControlRevision, GroupId};
+use nethical_protocol::version::VersionRange;
 use nethical_protocol::{probe, sometimes};
 use nethical_raft::machine::{Machine, SnapshotEncoder};
 
@@ -68,6 +69,7 @@ fn control_summary(machine: &ControlMachine) -> SummaryV1 {
         revision: machine.state.revision(),
         cleared_revision: cleared_revision.unwrap_or_default(),
         rings: Vec::new(),
+        version: machine.version.get(),
     }
 }
 
@@ -80,18 +82,18 @@ fn partition_summary(machine: &PartitionMachine) -> SummaryV1 {
         revision: machine.ledger.control_revision(),
         cleared_revision: ControlRevision(0),
         rings: past.iter().copied().chain(subjects.ring()).collect(),
+        version: machine.version.get(),
     }
 }
 
 impl Source {
     /// Creates an empty state machine that appends to `store`.
-    pub fn new(cluster: &str, store: Arc<AuditStore>) -> Result<Self, Fault> {
-        let machine = match store.log().group {
-            GroupId::CONTROL => StateMachine::Control(Arc::new(Mutex::new(ControlMachine::new(ClusterLog::new(
-                cluster,
-                store.clone(),
-            ))))),
-            _ => StateMachine::Partition(Arc::new(Mutex::new(PartitionMachine::new(store.clone())?))),
+    pub fn new(cluster: &str, store: Arc<AuditStore>, supported: VersionRange) -> Result<Self, Fault> {
+        let machine = if store.log().group == GroupId::CONTROL {
+            let log = ClusterLog::new(cluster, store.clone());
+            StateMachine::Control(Arc::new(Mutex::new(ControlMachine::new(log, supported))))
+        } else {
+            StateMachine::Partition(Arc::new(Mutex::new(PartitionMachine::new(store.clone(), supported)?)))
         };
         Ok(Self { store, machine })
     }

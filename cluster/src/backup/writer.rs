@@ -290,6 +290,7 @@ impl Writer<'_> {
             progress.leaves = head.summary.tree.0;
             progress.control_revision = head.summary.revision;
             progress.at_ns = head.at_ns;
+            progress.base_version = head.base.summary.version;
         });
     }
 
@@ -321,6 +322,7 @@ impl Writer<'_> {
             && bytes <= BATCHES_BYTES_MAX.max(2 * head.base.snapshot.bytes)
             && (head.batches.len() as u64) < probe::knob("backup.batches", BATCHES_MAX)
             && now_ns.saturating_sub(head.base.at_ns) < BASE_AGE_MAX_NS
+            && summary.version == head.base.summary.version
             && summary.cleared_revision == head.base.summary.cleared_revision
     }
 

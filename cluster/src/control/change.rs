@@ -108,7 +108,7 @@ pub(crate) async fn propose_as_leader(
         configuration change; it may still take effect",
         )
     };
-    let reply = control.group.propose(entry.to_bytes()).await.map_err(|_| unknown())?;
+    let reply = control.group.propose(control.encode(&entry, &client.topology)).await.map_err(|_| unknown())?;
     let Some(Ok(reply)) = timeout(&*client.env.clock, CALL_TIMEOUT, reply).await else { return Err(unknown()) };
     match reply.get::<ChangeResult>().as_deref().ok_or_else(unknown)? {
         ChangeResult::Refused(problem) => Err(problem.clone()),

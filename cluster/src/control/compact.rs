@@ -56,7 +56,7 @@ pub async fn run(client: Arc<ControlClient>) {
             continue;
         }
         let retained = probe::knob("control.retained-revisions", CONTROL_REVISIONS_RETAINED);
-        let entry = ControlEntryV1::Compact { through, retained }.to_bytes();
+        let entry = control.encode(&ControlEntryV1::Compact { through, retained }, &client.topology);
         // If the proposal fails, the next check retries it.
         if let Ok(reply) = control.group.propose(entry).await {
             let _ = timeout(&*clock, CALL_TIMEOUT, reply).await;

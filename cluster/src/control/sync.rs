@@ -13,10 +13,12 @@ use nethical_env::timeout;
 use nethical_ledger::command::{ApplyControlV1, CommandV1, HeaderV1};
 use nethical_policy::default_bundle_text;
 use nethical_protocol::control::{RevisedFact, TenantSpec};
+use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
 use nethical_protocol::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
 use nethical_protocol::probe;
 use nethical_protocol::size::page_len;
+use nethical_protocol::topology::Topology;
 
 use crate::control::ControlClient;
 use crate::control::change::{change, propose_as_leader};
@@ -84,7 +86,7 @@ async fn record_bootstrapped(client: &ControlClient, control: &ControlReplica, l
         return true;
     }
 
-    let entry = ControlEntryV1::Bootstrapped(groups).to_bytes();
+    let entry = control.encode(&ControlEntryV1::Bootstrapped(groups), &client.topology);
     let committed = async { control.group.propose(entry).await.ok()?.await.ok() };
     timeout(&*client.env.clock, CALL_TIMEOUT, committed).await.flatten().is_some()
 }
@@ -99,6 +101,20 @@ pub async fn catch_up(client: &Arc<ControlClient>) -> bool {
         }
     };
     timeout(&**clock, CALL_TIMEOUT, caught_up).await.is_some()
+}
+
+/// Catches up with the control group and returns the latest topology.
+///
+/// # Errors
+/// Returns `no-quorum` if the control group is unreachable.
+pub async fn latest_topology(client: &Arc<ControlClient>) -> Result<Arc<Topology>, Problem> {
+    // Operators often change the topology right after a node has died, when the control group may
+    // be electing a new leader. Try twice, which takes long enough for that election to finish.
+    if catch_up(client).await || catch_up(client).await {
+        Ok(client.topology.now())
+    } else {
+        Err(Problem::new(Code::NoQuorum, "the control group is unreachable").retry_after_ms(500))
+    }
 }
 
 /// Keeps this node's view of the control state, and the partitions that it leads, up to date. Runs

@@ -22,9 +22,12 @@ use nethical_ledger::command::{CommandV1, EntryV1};
 use nethical_ledger::ledger::{Applied, EraOpened, ExpiredItem, Ledger};
 use nethical_ledger::outcome::OutcomeV1;
 use nethical_protocol::ids::{ControlRevision, LogId};
+use nethical_protocol::version::{ClusterVersion, VersionRange};
 use nethical_protocol::{always, probe};
 use nethical_raft::machine::{Machine, SnapshotEncoder};
 use nethical_raft::types::Reply;
+
+use crate::runtime::applied_version::AppliedVersion;
 
 pub mod leaf;
 pub mod proofs;
@@ -65,6 +68,7 @@ pub struct AppendedLeaf {
 /// Serialized form of a partition snapshot. The layout of a given version must never change.
 #[derive(Debug, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct SnapshotV1 {
+    version: ClusterVersion,
     group: u32,
     era: u32,
     ledger: Vec<u8>,
@@ -78,6 +82,8 @@ pub struct PartitionMachine {
     /// The partition's ledger: its counters, holds, approvals and other agent state. Actors must
     /// hold the lock on it only briefly.
     pub ledger: Ledger,
+    /// The cluster version that the partition has reached.
+    pub version: AppliedVersion,
     growth: LogAppender,
     /// Hashes of the leaves that the entry being applied has created so far.
     made: Vec<[u8; 32]>,
@@ -88,21 +94,22 @@ impl PartitionMachine {
     /// Creates the state machine for a new audit log. The log's first leaf marks the start of the
     /// era (the period until the next restore). When the Raft log is replayed, the resulting Merkle
     /// tree must match the segments that are already in `store`.
-    pub fn new(store: Arc<AuditStore>) -> Result<Self, Fault> {
+    pub fn new(store: Arc<AuditStore>, supported: VersionRange) -> Result<Self, Fault> {
         let era = store.log().era;
-        Self::begun_in(era, store)
+        Self::begun_in(era, store, supported)
     }
 
     /// Like [`PartitionMachine::new`], but for an audit log that began in `era`, even if the
     /// cluster has been restored since. A new replica recreates the log's first leaf before it
     /// receives a snapshot. That leaf contains the era in which the log began, so the current era
     /// would produce a different leaf.
-    pub fn begun_in(era: u32, store: Arc<AuditStore>) -> Result<Self, Fault> {
+    pub fn begun_in(era: u32, store: Arc<AuditStore>, supported: VersionRange) -> Result<Self, Fault> {
         let position = watch::channel((0, 0)).0;
         let log = store.log();
         let ledger = Ledger::new(log.group.0);
         let growth = LogAppender::new(store);
-        let mut machine = Self { log, ledger, growth, made: Vec::new(), position };
+        let version = AppliedVersion::new(supported);
+        let mut machine = Self { log, ledger, version, growth, made: Vec::new(), position };
         let (opened, _) = record_of(leaf::era_opened(LogId { era, ..log }), Bytes::new());
         machine.keep(&opened);
         machine.growth.check_stored()?;
@@ -210,6 +217,10 @@ impl Machine for PartitionMachine {
     fn apply(&mut self, term: u64, index: u64, payload: &Bytes, wanted: bool) -> Result<Reply, Fault> {
         let mut entry = rkyv::from_bytes::<EntryV1, Error>(payload)
             .map_err(|error| Fault(format!("cannot decode a committed Raft log entry: {error}")))?;
+        self.version.advance(entry.version, index)?;
+        if probe::planted("rule-ignores-cluster-version") {
+            entry.version = self.version.supported().newest;
+        }
         if wanted && probe::planted("apply-depends-on-waiting-callers") {
             entry.now_ns += 1;
         }
@@ -232,7 +243,7 @@ impl Machine for PartitionMachine {
         // command to the next, because each change starts at the revision that the previous change
         // reached.
         let mut revision = revision_before;
-        let applied = self.ledger.apply_entry(term, &entry).map_err(|error| Fault(error.to_string()))?;
+        let applied = self.ledger.apply_entry(term, &entry);
         for lapsed in self.ledger.take_expired() {
             self.record_lapsed(term, revision, &lapsed)?;
         }
@@ -273,6 +284,7 @@ impl Machine for PartitionMachine {
 
     fn snapshot(&mut self) -> SnapshotEncoder {
         let log = self.log;
+        let version = self.version.get();
         let ledger = self.ledger.to_copy();
         let frontier = self.growth.frontier().clone();
         Box::new(move || {
@@ -281,7 +293,7 @@ impl Machine for PartitionMachine {
             let out = Vec::with_capacity(encoded.len() + 4_096);
             let leaves = frontier.size();
             let frontier = frontier.to_hashes();
-            let snapshot = SnapshotV1 { group: log.group.0, era: log.era, ledger: encoded, leaves, frontier };
+            let snapshot = SnapshotV1 { version, group: log.group.0, era: log.era, ledger: encoded, leaves, frontier };
             Ok(rkyv::api::high::to_bytes_in::<_, Error>(&snapshot, out).expect("encoding into memory cannot fail"))
         })
     }
@@ -292,6 +304,7 @@ impl Machine for PartitionMachine {
         if (snapshot.group, snapshot.era) != (self.log.group.0, self.log.era) {
             return Err(fault(format!("it belongs to partition {} era {}", snapshot.group, snapshot.era)));
         }
+        self.version.advance(snapshot.version, 0)?;
         let ledger = Ledger::from_bytes(&snapshot.ledger).map_err(|error| fault(error.to_string()))?;
         self.growth
             .restore(snapshot.leaves, snapshot.frontier)

@@ -21,9 +21,10 @@ use rkyv::rancor::Error;
 use tokio::sync::mpsc;
 
 use nethical_env::{self, Clock, Scope};
-use nethical_ledger::command::{APPLY_VERSION, CommandV1, EntryV1};
+use nethical_ledger::command::{CommandV1, EntryV1};
 use nethical_protocol::limits::{ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, WAITING_PER_GROUP_MAX};
 use nethical_protocol::size::encoded_bytes;
+use nethical_protocol::version::ClusterVersion;
 use nethical_protocol::{buggify, probe, sometimes};
 use nethical_raft::group::{Group, ProposeError};
 use nethical_raft::types::Reply;
@@ -51,6 +52,9 @@ pub type ProposalResult = Result<(Arc<AppliedEntry>, usize), ProposeError>;
 /// Callback that is invoked once with the result of a proposal.
 pub type Done = Box<dyn FnOnce(ProposalResult) + Send>;
 
+/// Returns the cluster version for the next entry. Its results must never decrease.
+pub type VersionStamper = Box<dyn Fn() -> ClusterVersion + Send + Sync>;
+
 /// A command and the callback that receives its result.
 pub struct Proposal {
     /// The command to append to the log.
@@ -69,12 +73,28 @@ pub struct Proposer {
 
 impl Proposer {
     /// Spawns the batcher task for a leadership term and returns a handle to it.
-    pub fn start(scope: &Scope, group: Group, term: u64, stamp: LogTimeStamper, clock: Arc<dyn Clock>) -> Self {
+    pub fn start(
+        scope: &Scope,
+        group: Group,
+        term: u64,
+        stamp: LogTimeStamper,
+        version: VersionStamper,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
         let (orders, arriving) = mpsc::channel(ADMIN_COMMANDS_QUEUED_MAX);
         let (tenants, of_tenants) = mpsc::channel(WAITING_PER_GROUP_MAX);
         let queue = Queue::new(arriving, of_tenants);
-        let batcher =
-            Batcher { queue, group, term, stamp, clock, pacing: Pacing::default(), had_company: false, carried: None };
+        let batcher = Batcher {
+            queue,
+            group,
+            term,
+            stamp,
+            version,
+            clock,
+            pacing: Pacing::default(),
+            had_company: false,
+            carried: None,
+        };
         scope.spawn(batcher.run());
         Self { orders, tenants }
     }
@@ -97,6 +117,7 @@ struct Batcher {
     group: Group,
     term: u64,
     stamp: LogTimeStamper,
+    version: VersionStamper,
     clock: Arc<dyn Clock>,
     pacing: Pacing,
     /// Whether the previous entry contained more than one command.
@@ -178,7 +199,7 @@ impl Batcher {
 
     async fn send(&mut self, batch: Batch) -> InFlightBatch {
         let now_ns = self.stamp.next(&*self.clock);
-        let entry = EntryV1 { apply_version: APPLY_VERSION, term: self.term, now_ns, commands: batch.commands };
+        let entry = EntryV1 { version: (self.version)(), term: self.term, now_ns, commands: batch.commands };
         let capacity = Vec::with_capacity(batch.bytes + 1_024);
         let bytes =
             rkyv::api::high::to_bytes_in::<_, Error>(&entry, capacity).expect("encoding into memory cannot fail");

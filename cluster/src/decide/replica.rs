@@ -190,9 +190,14 @@ impl PartitionReplica {
 
     /// Returns the time at which the leader must write an entry to advance log time, even if no
     /// action arrives. This is the next expiry in the ledger, or the next time that an idle
-    /// partition must check for expired audit bodies, whichever is earlier.
+    /// partition must check for expired audit bodies, whichever is earlier. After an upgrade has been
+    /// finalized, an entry is due at once, so that an idle partition reaches the new version too.
     fn due_ns(&self) -> u64 {
+        let version = self.context.topology.now().version;
         let machine = self.machine.lock();
+        if machine.version.get() < version {
+            return 0;
+        }
         if probe::planted("idle-log-time-stops") {
             return machine.ledger.next_due_ns().unwrap_or(u64::MAX);
         }

@@ -37,7 +37,8 @@ impl SettingsRequestV1 {
         let home = membership.options.home.clone();
         let may_create = may_create(&membership);
         let key_fingerprint = membership.options.key_fingerprint.clone();
-        let settings = SettingsResponseV1 { home, round_trips_ms, may_create, key_fingerprint };
+        let release = membership.options.release.clone();
+        let settings = SettingsResponseV1 { home, round_trips_ms, may_create, key_fingerprint, release };
         membership.cluster_id.get().is_none().then_some(settings)
     }
 }
@@ -91,6 +92,11 @@ fn combine(
 ) -> Result<Topology, String> {
     for member in &mut initial.members {
         member.key_fingerprint = answers.get(&member.node).map(|own| own.key_fingerprint.clone()).unwrap_or_default();
+        member.release = answers.get(&member.node).map(|own| own.release.clone());
+    }
+    initial.version = answers.values().map(|own| own.release.versions.newest).min().unwrap_or_default();
+    if let Some((node, _)) = answers.iter().find(|(_, own)| !own.release.versions.contains(initial.version)) {
+        return Err(format!("node {node} runs a release that is too new for the other nodes"));
     }
 
     let mut homes = Vec::<(NodeId, HomeSpec)>::new();
@@ -129,6 +135,7 @@ mod tests {
                         round_trips_ms: BTreeMap::new(),
                         may_create: true,
                         key_fingerprint: String::new(),
+                        release: Default::default(),
                     },
                 )
             };

@@ -32,6 +32,8 @@ pub const CONTROL_LAST_CONTACT_SECONDS: &str = "nethical_control_last_contact_se
 /// Degradation level of the cluster as seen by this node, from 0 (fully operational) to 4 (the node
 /// has no data to serve).
 pub const DEGRADATION_LEVEL: &str = "nethical_degradation_level";
+/// The cluster version that is in use, and the oldest and newest version that this binary supports.
+pub const CLUSTER_VERSION: &str = "nethical_cluster_version";
 
 /// State that is carried from one gauge update to the next.
 #[derive(Debug, Default)]
@@ -52,6 +54,12 @@ impl Health {
         for state in MemberState::ALL {
             let members = topology.members.iter().filter(|member| member.state == state).count();
             gauge!(MEMBERS, "state" => state.as_str()).set(members as f64);
+        }
+        let supported = membership.options.release.versions;
+        for (kind, version) in
+            [("active", topology.version), ("oldest", supported.oldest), ("newest", supported.newest)]
+        {
+            gauge!(CLUSTER_VERSION, "kind" => kind).set(version.0);
         }
         gauge!(MOVES_IN_PROGRESS).set(topology.changes_in_progress() as f64);
         let silent_for = membership.rules.contact.silent_for(now);

@@ -47,6 +47,7 @@ fn listed(membership: &Membership, moves: Vec<MoveView>) -> MemberList {
         cluster_id,
         keyring_id,
         epoch: topology.epoch,
+        version: topology.version,
         members: topology.members.iter().map(view).collect(),
         moves,
         unchanged: false,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::topology::home::HomeSpec;
+use nethical_protocol::version::Release;
 
 use crate::runtime::message::message;
 use crate::runtime::peers::NodeHealthV1;
@@ -164,6 +165,8 @@ message! {
         /// Fingerprint of the member's public key.
         #[serde(default)]
         pub key_fingerprint: String,
+        /// The release of the member's binary.
+        pub release: Release,
     }
 
     /// Requests the receiver's topology, so that the sender can check whether it is still a member.

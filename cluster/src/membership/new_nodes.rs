@@ -13,6 +13,7 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::home::HomeSpec;
 use nethical_protocol::topology::{Change, Member, MemberState, Topology};
+use nethical_protocol::version::Release;
 
 use crate::control::change::submit_change_as;
 use crate::control::messages::ChangeRulesV1;
@@ -38,6 +39,8 @@ pub struct JoinRequest {
     pub key_fingerprint: String,
     /// The `host:port` at which the new node will accept connections from other nodes.
     pub peer: String,
+    /// The release of the new node's binary.
+    pub release: Release,
 }
 
 /// What an admitted node needs to know about the cluster.
@@ -104,7 +107,7 @@ fn check_token(membership: &Membership, request: &JoinRequest) -> Result<Credent
 
 /// Returns the change that adds the node. `reachable` lists the members that are running.
 fn admission_of(topology: &Topology, reachable: &[Member], request: &JoinRequest) -> Result<Change, Problem> {
-    let JoinRequest { region, zone, key_fingerprint, peer, .. } = request.clone();
+    let JoinRequest { region, zone, key_fingerprint, peer, release, .. } = request.clone();
     if let Some(other) = reachable.iter().find(|member| member.addresses.peer == peer) {
         return Err(invalid(format!(
             "node {} already uses the address {peer}; set node.host or listen.peer",
@@ -121,7 +124,11 @@ fn admission_of(topology: &Topology, reachable: &[Member], request: &JoinRequest
     }
 
     let location = RingNode { node: topology.next_node(), region, zone };
-    let change = Change::Admitted(Member { key_fingerprint, ..Member::new(&location, MemberState::Joining) });
+    let change = Change::Admitted(Member {
+        key_fingerprint,
+        release: Some(release),
+        ..Member::new(&location, MemberState::Joining)
+    });
     topology.check(&change).map_err(invalid)?;
     Ok(change)
 }

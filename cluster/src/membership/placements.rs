@@ -268,12 +268,7 @@ pub(super) fn present(membership: &Membership) -> BTreeSet<NodeId> {
 
 /// Catches up with the control group and returns the latest topology.
 pub(super) async fn current(membership: &Arc<Membership>) -> Result<Arc<Topology>, Problem> {
-    // Operators often change the topology right after a node has died, when the control group may
-    // be electing a new leader. Try twice, which takes long enough for that election to finish.
-    match sync::catch_up(&membership.control).await || sync::catch_up(&membership.control).await {
-        true => Ok(membership.topology.now()),
-        false => Err(Problem::new(Code::NoQuorum, "the control group is unreachable").retry_after_ms(500)),
-    }
+    sync::latest_topology(&membership.control).await
 }
 
 /// Fails if any Raft group needs `node` for its quorum.

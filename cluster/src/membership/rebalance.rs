@@ -120,7 +120,7 @@ pub async fn run(membership: Arc<Membership>) {
     loop {
         membership.env.clock.tick(ROUND).await;
         report(&membership).await;
-        report_key(&membership).await;
+        report_identity(&membership).await;
         let warning = membership.home_warning();
         warning.iter().filter(|_| warning != warned).for_each(|warning| tracing::warn!("{warning}"));
         warned = warning;
@@ -191,15 +191,20 @@ async fn report(membership: &Arc<Membership>) {
     }
 }
 
-/// Has this node's key pinned, unless the topology already contains a key for it.
-async fn report_key(membership: &Arc<Membership>) {
+/// Has this node's key pinned and its release recorded, unless the topology already contains them.
+async fn report_identity(membership: &Arc<Membership>) {
     let options = &membership.options;
-    let pin = Change::KeyPinned { node: options.node, key_fingerprint: options.key_fingerprint.clone() };
-    if membership.topology.is_current()
-        && membership.topology.now().check(&pin) == Ok(true)
-        && let Err(problem) = change(&membership.control, ChangeRulesV1::Topology(pin)).await
-    {
-        tracing::debug!(%problem, "failed to report this node's key; retrying");
+    let reports = [
+        Change::KeyPinned { node: options.node, key_fingerprint: options.key_fingerprint.clone() },
+        Change::ReleaseAnnounced { node: options.node, release: options.release.clone() },
+    ];
+    for report in reports {
+        if membership.topology.is_current()
+            && membership.topology.now().check(&report) == Ok(true)
+            && let Err(problem) = change(&membership.control, ChangeRulesV1::Topology(report)).await
+        {
+            tracing::debug!(%problem, "failed to report this node's key or release; retrying");
+        }
     }
 }
 

@@ -51,7 +51,10 @@ pub(crate) async fn round(
     let pinned_max = probe::knob("snapshot.pinned-segments", WAL_PINNED_SEGMENTS_MAX);
     let pins = group.log().pinned_segments() > pinned_max;
     let new_bytes = group.log().bytes_after(progress.snapshot);
-    let is_wanted = needs_snapshot(group.id(), &progress, new_bytes, group.snapshot_bytes(), pins);
+    // After an upgrade, a snapshot allows the next release to drop the previous version's rules.
+    let version = membership.replicas.version(group.id());
+    let is_wanted = needs_snapshot(group.id(), &progress, new_bytes, group.snapshot_bytes(), pins)
+        || version.is_some_and(|version| version.is_newer_than_snapshot(progress.snapshot));
     let every = Duration::from_millis(probe::knob("snapshot.every-ms", SNAPSHOT_EVERY_MS));
     let is_due = memory.snapshot_at.is_none_or(|at| now.saturating_sub(at) >= every);
     // Postpone the snapshot while a learner is far behind. The leader must keep the entries that

@@ -5,6 +5,7 @@ use bytes::Bytes;
 
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{ControlRevision, GroupId};
+use nethical_protocol::version::ClusterVersion;
 
 use super::ControlCommandV1;
 use crate::runtime::cbor;
@@ -32,10 +33,17 @@ pub enum ControlEntryV1 {
     Bootstrapped(Vec<GroupId>),
 }
 
+/// An entry together with the cluster version whose rules apply to it.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub(super) struct StampedEntry<E> {
+    pub version: ClusterVersion,
+    pub entry: E,
+}
+
 impl ControlEntryV1 {
-    /// Encodes the entry.
-    pub fn to_bytes(&self) -> Bytes {
-        Bytes::from(cbor::encode(self))
+    /// Encodes the entry for a log that has reached `version`.
+    pub fn to_bytes(&self, version: ClusterVersion) -> Bytes {
+        Bytes::from(cbor::encode(&StampedEntry { version, entry: self }))
     }
 }
 

@@ -8,17 +8,21 @@ use bytes::Bytes;
 use nethical_env::Fault;
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::sometimes;
+use nethical_protocol::version::{ClusterVersion, VersionRange};
 use nethical_raft::machine::{Machine, SnapshotEncoder};
 use nethical_raft::types::Reply;
 
+use super::change::StampedEntry;
 use super::{ControlEntryV1, ControlState};
 use crate::rules::cluster_log::{ClusterLog, ClusterLogV1};
 use crate::rules::signing_keys::EventPosition;
+use crate::runtime::applied_version::AppliedVersion;
 use crate::runtime::cbor;
 
 /// The contents of a snapshot.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct ControlSnapshotV1 {
+    version: ClusterVersion,
     state: ControlState,
     log: ClusterLogV1,
     bootstrapped: Vec<GroupId>,
@@ -42,12 +46,16 @@ pub struct ControlMachine {
     pub bootstrapped: BTreeSet<GroupId>,
     /// Term and index of the last applied entry.
     pub position: (u64, u64),
+    /// The cluster version that the control group has reached. A rule that differs between releases
+    /// must depend on this version.
+    pub version: AppliedVersion,
 }
 
 impl ControlMachine {
     /// Creates a state machine with an empty control state and the given empty cluster log.
-    pub fn new(log: ClusterLog) -> Self {
-        Self { state: ControlState::default(), log, bootstrapped: BTreeSet::new(), position: (0, 0) }
+    pub fn new(log: ClusterLog, supported: VersionRange) -> Self {
+        let version = AppliedVersion::new(supported);
+        Self { state: ControlState::default(), log, bootstrapped: BTreeSet::new(), position: (0, 0), version }
     }
 
     /// Runs `edit` on the control state in an encoded snapshot. Returns the new snapshot and the
@@ -64,16 +72,21 @@ impl ControlMachine {
 
 impl Machine for ControlMachine {
     fn apply(&mut self, term: u64, index: u64, payload: &Bytes, wanted: bool) -> Result<Reply, Fault> {
-        let entry = cbor::decode::<ControlEntryV1>(payload).map_err(|error| {
-            Fault(format!(
-                "cannot decode a committed change to the cluster's configuration: \
+        let StampedEntry { version, entry } =
+            cbor::decode::<StampedEntry<ControlEntryV1>>(payload).map_err(|error| {
+                Fault(format!(
+                    "cannot decode a committed change to the cluster's configuration: \
                 {error}"
-            ))
-        })?;
+                ))
+            })?;
+        self.version.advance(version, index)?;
         self.position = (term, index);
         match entry {
             ControlEntryV1::Change(change) => {
                 let changed = self.state.apply(&change, EventPosition { term, leaves: self.log.tree().0 });
+                if let Some(topology) = self.state.topology() {
+                    self.version.advance(topology.version, index)?;
+                }
                 Ok(if wanted { Reply::of(changed) } else { Reply::default() })
             }
             ControlEntryV1::Checkpoints(notes) => {
@@ -94,12 +107,15 @@ impl Machine for ControlMachine {
 
     fn snapshot(&mut self) -> SnapshotEncoder {
         let bootstrapped = self.bootstrapped.iter().copied().collect();
-        let snapshot = ControlSnapshotV1 { state: self.state.clone(), log: self.log.to_snapshot(), bootstrapped };
+        let version = self.version.get();
+        let snapshot =
+            ControlSnapshotV1 { version, state: self.state.clone(), log: self.log.to_snapshot(), bootstrapped };
         Box::new(move || Ok(cbor::encode(&snapshot)))
     }
 
     fn restore(&mut self, bytes: &[u8]) -> Result<(), Fault> {
         let snapshot = ControlSnapshotV1::decode(bytes)?;
+        self.version.advance(snapshot.version, 0)?;
         self.state = snapshot.state;
         self.bootstrapped = snapshot.bootstrapped.into_iter().collect();
         self.log.restore(snapshot.log)
@@ -127,14 +143,23 @@ mod tests {
     async fn empty() -> ControlMachine {
         let log = LogId { group: GroupId::CONTROL, era: 1 };
         let store = AuditStore::open(Arc::new(MemoryDisk::new()), "test", log).await.expect("it opens");
-        ControlMachine::new(ClusterLog::new("test", store))
+        ControlMachine::new(ClusterLog::new("test", store), VersionRange::default())
+    }
+
+    #[tokio::test]
+    async fn an_entry_of_an_unsupported_version_stops_the_replica_and_changes_nothing() {
+        let mut machine = empty().await;
+        let entry = ControlEntryV1::Bootstrapped(vec![GroupId(2)]).to_bytes(ClusterVersion::FIRST.next());
+
+        assert!(machine.apply(1, 1, &entry, false).is_err_and(|fault| fault.0.contains("too old")));
+        assert_eq!((machine.position, machine.bootstrapped.len()), ((0, 0), 0));
     }
 
     #[tokio::test]
     async fn bootstrapped_partitions_survive_a_snapshot() {
         let mut machine = empty().await;
         for (index, group) in [(1, 3), (2, 2), (3, 3)] {
-            let entry = ControlEntryV1::Bootstrapped(vec![GroupId(group)]).to_bytes();
+            let entry = ControlEntryV1::Bootstrapped(vec![GroupId(group)]).to_bytes(ClusterVersion::FIRST);
             machine.apply(1, index, &entry, false).expect("it applies");
         }
 

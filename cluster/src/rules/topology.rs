@@ -54,6 +54,10 @@ impl TopologyChangeV1 {
             }
             Change::HandoffDecided { id, decision } => format!("handoff {id} {}", decision.as_str()),
             Change::HandoffEnded { id, moved } => format!("handoff {id} ended, {} slots moved", moved.len()),
+            Change::ReleaseAnnounced { node, release } => {
+                format!("node {node} runs release {} for cluster version {}", release.number, release.versions)
+            }
+            Change::Finalized(version) => format!("upgrade to cluster version {version} finalized"),
             Change::Restored(topology) => {
                 let wrong_ns = topology.restores.last().and_then(|restore| restore.rewound_from_ns);
                 let remark = wrong_ns.map(|at_ns| format!(", with log time set back from {}", rfc3339(at_ns)));

@@ -17,6 +17,7 @@ use parking_lot::{Mutex, RwLock};
 use nethical_env::Clock;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId};
+use nethical_protocol::version::ClusterVersion;
 
 use crate::runtime::bootstrap::BootstrapRecordV1;
 
@@ -88,6 +89,8 @@ pub struct Progress {
     pub is_excluded: bool,
     /// Whether the next backup must be a full backup (a *base*) instead of an incremental one.
     pub wants_base: bool,
+    /// The cluster version of the newest base (full backup).
+    pub base_version: ClusterVersion,
     /// The audit segments that are corrupt in the backup, each identified by the index of its first
     /// leaf. The next full backup uploads them again.
     pub corrupt_segments: BTreeSet<u64>,

@@ -19,6 +19,7 @@ use nethical_protocol::topology::Topology;
 use crate::runtime::identity::{Identity, short};
 use crate::runtime::message::message;
 use crate::runtime::options::Options;
+use crate::runtime::saved_version;
 use crate::runtime::state_file::{StateFile, UnsupportedFormat};
 
 const FILE: StateFile = StateFile { name: "bootstrap", kind: 108 };
@@ -73,9 +74,12 @@ impl From<io::Error> for Refusal {
     }
 }
 
-/// Checks that a node's options match its data directory. Returns the bootstrap record if the
-/// directory has a copy.
+/// Checks that a node's options and its binary match its data directory. Returns the bootstrap record if
+/// the directory has a copy. Does not modify anything.
 pub async fn fit(disk: &dyn Disk, options: &Options) -> Result<Option<BootstrapRecordV1>, Refusal> {
+    if let Some(saved) = saved_version::read(disk).await? {
+        options.release.versions.check(saved).map_err(Refusal::Differs)?;
+    }
     let record = read(disk).await?;
     let mut differences = record.as_ref().map(|record| differences(record, options)).unwrap_or_default();
     if let Some(Identity { node, cluster, .. }) = Identity::read(disk).await? {

@@ -36,6 +36,7 @@ fn options(nodes: impl IntoIterator<Item = u64>) -> Options {
         admin_token: None,
         key_fingerprint: String::new(),
         ca_fingerprint: String::new(),
+        release: Default::default(),
         proxies: Vec::new(),
         has_http_tls: false,
         copy_bytes_per_s: 0,

@@ -9,6 +9,7 @@ use nethical_protocol::network::Network;
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::Addresses;
 use nethical_protocol::topology::home::HomeSpec;
+use nethical_protocol::version::Release;
 use nethical_raft::group::Timing;
 
 use crate::runtime::message::message;
@@ -26,6 +27,8 @@ pub struct Options {
     pub key_fingerprint: String,
     /// SHA-256 of the public key of the cluster's CA, in hex. It is part of every join token.
     pub ca_fingerprint: String,
+    /// The release of this binary.
+    pub release: Release,
     /// Process id, shown in the status.
     pub pid: u32,
     /// The cluster's nodes at bootstrap, including this node, sorted by id. Nodes that were added

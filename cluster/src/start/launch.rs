@@ -64,7 +64,7 @@ impl Starter {
             GroupId::CONTROL => {
                 let (store, barrier) = self.open_audit(id, seed, children).await?;
                 let cluster_log = ClusterLog::new(&handles.options.cluster, store.clone());
-                let machine = Arc::new(Mutex::new(ControlMachine::new(cluster_log)));
+                let machine = Arc::new(Mutex::new(ControlMachine::new(cluster_log, handles.options.release.versions)));
                 let group = self.start_core(id, replica, log, machine.clone(), barrier).await?;
                 let control = ControlReplica { group: group.clone(), machine: machine.clone() };
                 *handles.replicas.control.write() = Some(control);
@@ -92,7 +92,11 @@ impl Starter {
         } else {
             handles.topology.now().id_of(id, 0).log.era
         };
-        let machine = Arc::new(Mutex::new(PartitionMachine::begun_in(first_era, store.clone())?));
+        let machine = Arc::new(Mutex::new(PartitionMachine::begun_in(
+            first_era,
+            store.clone(),
+            handles.options.release.versions,
+        )?));
         let group = self.start_core(id, replica, log, machine.clone(), barrier).await?;
 
         let source = Source { store: store.clone(), machine: StateMachine::Partition(machine.clone()) };

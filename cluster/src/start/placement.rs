@@ -18,6 +18,7 @@ use nethical_protocol::ids::GroupId;
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::sometimes;
 use nethical_protocol::topology::{Change, Topology};
+use nethical_protocol::version::ClusterVersion;
 use nethical_raft::log_store::is_blank;
 use nethical_raft::repair::Salvage;
 
@@ -25,7 +26,7 @@ use crate::control::change::change;
 use crate::control::messages::ChangeRulesV1;
 use crate::runtime::bootstrap::Refusal;
 use crate::runtime::options::Options;
-use crate::runtime::topology;
+use crate::runtime::{saved_version, topology};
 use crate::start::Starter;
 use crate::start::actor::Handle;
 use crate::start::callers::callers;
@@ -72,9 +73,19 @@ impl Starter {
     /// transport's member list, and wakes the actors of the replicas.
     pub(super) async fn follow_topology(self: Arc<Self>) {
         let mut changes = self.handles.topology.subscribe();
+        let mut adopted = None;
         loop {
             let is_current = self.handles.topology.is_current();
             let now = changes.borrow_and_update().clone();
+            // A node that does not support the version must not save the topology, because it may have
+            // dropped fields that it does not know. A placeholder has no homes and no real version.
+            if !now.homes.is_empty() && adopted != Some((now.version, is_current)) {
+                match self.adopt_version(now.version).await {
+                    Ok(()) => adopted = Some((now.version, is_current)),
+                    Err(Refusal::Disk(error)) => tracing::warn!(error, "failed to save the cluster version"),
+                    Err(refusal) => return drop(self.handles.membership.refusal.send_replace(Some(refusal))),
+                }
+            }
             if now.epoch != self.saved_epoch.load(Ordering::SeqCst) {
                 match topology::save(&self.handles.env.disk, &now).await {
                     Ok(()) => self.saved_epoch.store(now.epoch, Ordering::SeqCst),
@@ -106,6 +117,19 @@ impl Starter {
                 let _ = timeout(&*self.handles.env.clock, RETRY_INTERVAL, changed).await;
             }
         }
+    }
+
+    /// Checks that this binary can run at the cluster's version, and records the version on the disk.
+    async fn adopt_version(&self, version: ClusterVersion) -> Result<(), Refusal> {
+        // The bootstrap record of a cluster that has been upgraded since has an older version.
+        let supported = self.handles.options.release.versions;
+        if version > supported.newest || self.handles.topology.is_current() {
+            supported.check(version).map_err(Refusal::Differs)?;
+        }
+        if supported.contains(version) {
+            saved_version::raise(&*self.handles.env.disk, version).await?;
+        }
+        Ok(())
     }
 
     /// Destroys the private signing keys on this node and shuts the node down, because it is no

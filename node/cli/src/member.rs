@@ -18,6 +18,7 @@ use nethical_protocol::error::Code;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::status::{ClusterStatus, PartitionStatus};
 use nethical_protocol::topology::MemberState;
+use nethical_protocol::version::Release;
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::{Admin, refusal};
@@ -169,7 +170,7 @@ fn missing(found: &MemberList) -> Vec<String> {
 }
 
 fn print(found: &MemberList) -> anyhow::Result<()> {
-    let mut table = output::table(&["NODE", "REGION", "ZONE", "STATE", "REACHABLE", "REPLICAS", "HTTP"]);
+    let mut table = output::table(&["NODE", "REGION", "ZONE", "STATE", "REACHABLE", "REPLICAS", "RELEASE", "HTTP"]);
     for MemberView { member, reachable, replicas, .. } in &found.members {
         let state = member.state.shown(*reachable);
         let reachable = match (reachable, member.state) {
@@ -179,14 +180,35 @@ fn print(found: &MemberList) -> anyhow::Result<()> {
             (false, _) => "NO",
         };
         let [zone, address] = [&member.zone, &member.addresses.http].map(|text| output::text_or_dash(text));
-        table.add_row(row![member.node, member.region, zone, state, reachable, replicas, address]);
+        let release = member.release.as_ref().map_or_else(|| "-".to_owned(), |release| describe(release, found));
+        table.add_row(row![member.node, member.region, zone, state, reachable, replicas, release, address]);
     }
     output::print_table(&table, "no members")?;
+    if is_upgraded(found) {
+        output::remark(&format!(
+            "all nodes support cluster version {}, but the cluster still uses version {}; when you no longer need to \
+             roll back, run `nethical cluster finalize`",
+            found.version.next(),
+            found.version
+        ));
+    }
     if found.moves.is_empty() {
         return Ok(());
     }
     output::print_line("")?;
     print_moves(&found.moves)
+}
+
+/// Returns a release's number, and its newest cluster version if that is not the one in use.
+fn describe(Release { number, versions }: &Release, found: &MemberList) -> String {
+    if versions.newest == found.version { number.clone() } else { format!("{number} (version {})", versions.newest) }
+}
+
+/// Returns `true` if all members support the next cluster version.
+fn is_upgraded(found: &MemberList) -> bool {
+    let members = found.members.iter().map(|view| &view.member);
+    let mut present = members.filter(|member| !matches!(member.state, MemberState::Lost | MemberState::Left));
+    present.all(|member| member.release.as_ref().is_some_and(|release| release.versions.newest > found.version))
 }
 
 fn print_moves(moves: &[MoveView]) -> anyhow::Result<()> {

@@ -79,6 +79,7 @@ pub async fn join(addresses: &[String], token: &str, own: PeerConfig) -> anyhow:
         zone: own.zone.clone(),
         key_fingerprint: certs::fingerprint(&node_key_pem)?,
         peer: own.peer.clone(),
+        release: crate::release(),
     };
     let response = request_until_answered(addresses, &request).await?;
 

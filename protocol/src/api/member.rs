@@ -7,6 +7,7 @@ use utoipa::ToSchema;
 
 use crate::ids::{GroupId, NodeId};
 use crate::topology::Member;
+use crate::version::ClusterVersion;
 
 operations! {
     "administration";
@@ -148,6 +149,9 @@ pub struct MemberList {
     pub keyring_id: String,
     /// Number of topology changes since bootstrap.
     pub epoch: u64,
+    /// The cluster version, which selects the formats and rules that all nodes use.
+    #[serde(default)]
+    pub version: ClusterVersion,
     /// The members, ordered by id.
     pub members: Vec<MemberView>,
     /// Moves that are in progress or planned, or the moves that a dry run predicts. Empty if the

@@ -175,6 +175,7 @@ impl Topology {
         }
         next.balance_at_once();
         next.epoch = self.epoch + 1;
+        next.version = self.version;
         next.next_group = self.next_group;
         next.restores = self.restores.iter().cloned().chain([restore]).collect();
         Ok(next)

@@ -493,3 +493,30 @@ fn an_unreachable_member_is_not_shown_as_up() {
     assert_eq!([true, false].map(|is_reachable| MemberState::Up.shown(is_reachable)), ["up", "down"]);
     assert_eq!(MemberState::Leaving.shown(false), "leaving");
 }
+
+#[test]
+fn an_upgrade_is_finalized_only_if_every_member_supports_it_and_then_excludes_older_binaries() {
+    use crate::version::{ClusterVersion, Release, VersionRange};
+
+    let next = ClusterVersion::FIRST.next();
+    let old = Release::default();
+    let new = Release { versions: VersionRange { newest: next, ..old.versions }, ..old.clone() };
+    let announce = |node, release: &Release| Change::ReleaseAnnounced { node: NodeId(node), release: release.clone() };
+    let mut topology = bootstrapped(2, 1, 1);
+    let finalize = Change::Finalized(next);
+
+    topology.fold(&announce(1, &new));
+    assert_eq!(topology.check(&finalize), Err("node 2 has not reported its release yet".to_owned()));
+    topology.fold(&announce(2, &new));
+    assert_eq!(topology.check(&finalize), Ok(true));
+    topology.fold(&announce(2, &old));
+    assert!(topology.check(&finalize).is_err(), "node 2 was rolled back");
+
+    topology.fold(&announce(2, &new));
+    topology.fold(&finalize);
+    assert_eq!(topology.check(&finalize), Ok(false));
+    let joining = Member::new(&RingNode::in_region(NodeId(3), "a"), MemberState::Joining);
+    let admit = |release| topology.check(&Change::Admitted(Member { release: Some(release), ..joining.clone() }));
+    assert!(admit(old).is_err_and(|why| why.contains("too old")));
+    assert_eq!(admit(new), Ok(true));
+}

@@ -48,7 +48,7 @@ impl Workload {
     async fn join(&self, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         let nodes: Vec<RingNode> = self.fleet.spec().members().collect();
         let known = self.administer(rng, |service| async move { service.execute(ListMembers {}).await }).await?;
-        let Some(RingNode { region, zone, .. }) = nodes.get(known.members.len()) else { return Ok(()) };
+        let Some(RingNode { node, region, zone }) = nodes.get(known.members.len()) else { return Ok(()) };
         let created = self.administer(rng, move |service| {
             let body = KeySpec::join_token(vec![region.clone()], JOIN_TOKEN_TTL_S);
             async move { service.execute(CreateKey { body }).await }
@@ -59,6 +59,7 @@ impl Workload {
             zone: zone.clone(),
             key_fingerprint: format!("{:064x}", known.members.len()),
             peer: "spare".to_owned(),
+            release: self.fleet.release(*node),
         };
         let admitted = self.administer_node(rng, |running| {
             let membership = running.handles.membership.clone();

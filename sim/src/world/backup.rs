@@ -159,7 +159,8 @@ impl Fleet {
         let repository = Repository::new(stores, location, &keyring, scope.clone(), pool.clone());
         let clock = Arc::new(self.clock().clone());
         let disk = Arc::new(disk);
-        Some(Offline { repository, keyring, clock, scope: scope.clone(), pool, disk })
+        let supported = self.release(node).versions;
+        Some(Offline { repository, keyring, supported, clock, scope: scope.clone(), pool, disk })
     }
 
     /// Returns a handle to a second object store, which is empty until a restore drill writes to it.

@@ -21,6 +21,7 @@ impl Fleet {
         Options {
             bootstrap: true,
             pid: 0,
+            release: self.release(node),
             cluster: CLUSTER.to_owned(),
             node,
             addresses: nodes.iter().map(|node| (node.node, addresses_of(node.node))).collect(),

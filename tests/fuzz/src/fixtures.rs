@@ -12,9 +12,10 @@ use nethical_cluster::backup::source::Source;
 use nethical_cluster::rules::ControlCommandV1;
 use nethical_fakes::MemoryDisk;
 use nethical_ledger::command::{
-    APPLY_VERSION, ActorKeys, ApplyControlV1, CommandV1, CostV1, DecideV1, EntryV1, HeaderV1, RequestKey,
+    ActorKeys, ApplyControlV1, CommandV1, CostV1, DecideV1, EntryV1, HeaderV1, RequestKey,
 };
 use nethical_ledger::ledger::Ledger;
+use nethical_ledger::version::SUPPORTED;
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::control::{
     ControlFact, HoldScope, HoldSpec, LimitFact, LimitKind, Placement, RevisedFact, TenantFact,
@@ -38,7 +39,7 @@ pub fn block_on<T>(work: impl Future<Output = T>) -> T {
 pub fn with_machine<T>(group: GroupId, work: impl FnOnce(&mut dyn Machine) -> T) -> T {
     block_on(async move {
         let store = AuditStore::open(Arc::new(MemoryDisk::new()), CLUSTER, LogId { group, era: 1 }).await;
-        let source = Source::new(CLUSTER, store.expect("an empty audit store opens"));
+        let source = Source::new(CLUSTER, store.expect("an empty audit store opens"), SUPPORTED);
         source.expect("an empty state machine starts").with(work)
     })
 }
@@ -61,7 +62,7 @@ pub fn partition_entry() -> Bytes {
 
     let headers = [HeaderV1::ApplyControl(control), HeaderV1::Decide(decide_command())];
     let commands = headers.into_iter().map(|header| CommandV1 { header, body: Vec::new() }).collect();
-    let entry = EntryV1 { apply_version: APPLY_VERSION, term: 1, now_ns: 1_000_000_000, commands };
+    let entry = EntryV1 { version: SUPPORTED.newest, term: 1, now_ns: 1_000_000_000, commands };
     rkyv::to_bytes::<rkyv::rancor::Error>(&entry).expect("encoding into memory cannot fail").into_vec().into()
 }
 

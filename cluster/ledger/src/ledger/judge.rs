@@ -182,7 +182,7 @@ impl Ledger {
             tier: agent.risk.tier(),
             risk_terms: assessment.terms,
             quota: Vec::new(),
-            retry_after_ns: judgement.retry_after_ns(),
+            retry_after_ns: crate::version::retry_after_ns(self.version, judgement.retry_after_ns()),
             control_rev: self.control_rev,
             findings,
             ahead: Vec::new(),

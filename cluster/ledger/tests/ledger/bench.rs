@@ -2,8 +2,8 @@
 //! its own log entry.
 
 use nethical_ledger::command::{
-    APPLY_VERSION, ActorKeys, ApplyControlV1, ApprovalDecisionV1, ApprovalInputV1, ApprovalScopeV1, CommandV1, CostV1,
-    DecideV1, EntryV1, EvaluationV1, HeaderV1, HoldCommandV1, RequestKey,
+    ActorKeys, ApplyControlV1, ApprovalDecisionV1, ApprovalInputV1, ApprovalScopeV1, CommandV1, CostV1, DecideV1,
+    EntryV1, EvaluationV1, HeaderV1, HoldCommandV1, RequestKey,
 };
 use nethical_ledger::ledger::{Applied, Ledger};
 use nethical_ledger::outcome::{DecidedV1, OutcomeV1};
@@ -50,7 +50,7 @@ pub fn command(header: HeaderV1) -> CommandV1 {
 }
 
 pub fn entry(term: u64, now_ns: u64, commands: Vec<CommandV1>) -> EntryV1 {
-    EntryV1 { apply_version: APPLY_VERSION, term, now_ns, commands }
+    EntryV1 { version: nethical_ledger::version::SUPPORTED.newest, term, now_ns, commands }
 }
 
 #[derive(Debug)]
@@ -80,7 +80,7 @@ impl Bench {
 
     pub fn apply(&mut self, header: HeaderV1) -> Applied {
         let entry = entry(1, self.now_ns, vec![command(header)]);
-        self.ledger.apply_entry(1, &entry).expect("our own apply version").remove(0)
+        self.ledger.apply_entry(1, &entry).remove(0)
     }
 
     /// Applies an update to the cluster's configuration, using the next revision number.

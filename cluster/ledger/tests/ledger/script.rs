@@ -102,8 +102,8 @@ impl Script {
         let entry = entry(self.entry_term, self.bench.now_ns, vec![command(header)]);
         let bytes = self.bench.ledger.to_bytes().expect("a small ledger");
         let mut twin = Ledger::from_bytes(&bytes).expect("our own snapshot");
-        let applied = self.bench.ledger.apply_entry(self.log_term, &entry).expect("our own apply version").remove(0);
-        assert_eq!(twin.apply_entry(self.log_term, &entry).expect("our own apply version").remove(0), applied);
+        let applied = self.bench.ledger.apply_entry(self.log_term, &entry).remove(0);
+        assert_eq!(twin.apply_entry(self.log_term, &entry).remove(0), applied);
         assert_eq!(twin.digest(), self.bench.ledger.digest());
         let lapsed = self.bench.ledger.take_expired();
         assert_eq!(twin.take_expired(), lapsed);

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use nethical_ledger::command::{ActionFactsV1, CostV1, DetectionV1, EntryV1, HeaderV1, HoldCommandV1, SettleV1};
 use nethical_ledger::dedup::DedupBounds;
-use nethical_ledger::ledger::{Applied, Ledger, UnknownApplyVersion};
+use nethical_ledger::ledger::{Applied, Ledger};
 use nethical_ledger::outcome::OutcomeV1;
 use nethical_ledger::snapshot::SnapshotError;
 use nethical_protocol::control::{ControlFact, HoldFact, KeyPart, LimitKind, Overrun, Placement, TenantFact};
@@ -174,14 +174,14 @@ fn history(rng: &[Draws]) -> (Vec<(u64, EntryV1)>, Vec<Vec<Applied>>, Bench) {
         let commands = batch.iter().map(|one| command(header_of(&bench, *one))).collect();
         let term = if batch[0].1 == 0 { 8 } else { 9 };
         let entry = entry(term, bench.now_ns, commands);
-        answers.push(bench.ledger.apply_entry(9, &entry).expect("our own apply version"));
+        answers.push(bench.ledger.apply_entry(9, &entry));
         log.push((9, entry));
     }
     (log, answers, bench)
 }
 
 fn replay(ledger: &mut Ledger, log: &[(u64, EntryV1)]) -> Vec<Vec<Applied>> {
-    log.iter().map(|(term, entry)| ledger.apply_entry(*term, entry).expect("our own apply version")).collect()
+    log.iter().map(|(term, entry)| ledger.apply_entry(*term, entry)).collect()
 }
 
 proptest! {
@@ -278,16 +278,6 @@ fn every_bit_flip_and_truncation_of_a_snapshot_is_rejected() {
         other[4] = version;
         assert_eq!(Ledger::from_bytes(&other).err(), Some(SnapshotError::Version(u16::from(version))));
     }
-}
-
-#[test]
-fn an_unknown_apply_version_stops_the_replica_and_changes_nothing() {
-    let mut bench = Bench::ready();
-    let before = bench.ledger.digest();
-    let mut newer = entry(1, bench.now_ns + 1, vec![command(HeaderV1::Tick)]);
-    newer.apply_version = 2;
-    assert_eq!(bench.ledger.apply_entry(1, &newer), Err(UnknownApplyVersion(2)));
-    assert_eq!(bench.ledger.digest(), before);
 }
 
 #[test]

@@ -107,7 +107,8 @@ async fn round(proofs: &Arc<Proofs>, control: &ControlReplica) -> Result<(), Pro
     if news.is_empty() {
         return Ok(());
     }
-    let reply = control.group.propose(ControlEntryV1::Checkpoints(news).to_bytes()).await.map_err(|_| late())?;
+    let entry = control.encode(&ControlEntryV1::Checkpoints(news), &proofs.topology);
+    let reply = control.group.propose(entry).await.map_err(|_| late())?;
     timeout(clock, TIMEOUT, reply).await.and_then(Result::ok).ok_or_else(late)?;
     sometimes!(true, "checkpoints were added to the cluster log");
     Ok(())

@@ -97,7 +97,11 @@ impl LeaderState {
         let topology = context.topology.clone();
         let stamp = LogTimeStamper::begin(last_ns, context.clock_monitor.clone(), move || topology.size(), &*clock)?;
         let supervisor = supervisor::start(group.id())?;
-        let proposer = Proposer::start(&context.env.scope, group.clone(), term, stamp, clock);
+        // An earlier leader may have known of a finalized upgrade that this node has not learned of yet.
+        let applied = machine.lock().version;
+        let topology = context.topology.clone();
+        let version = Box::new(move || topology.now().version.clamp(applied.get(), applied.supported().newest));
+        let proposer = Proposer::start(&context.env.scope, group.clone(), term, stamp, version, clock);
         let (actors, waiting, fetches, repeats, dry_runs, ended) = Default::default();
         Ok(Arc::new(Self {
             term,

@@ -17,7 +17,7 @@ const ID: KeyedId = KeyedId([1; 16]);
 
 async fn machine() -> PartitionMachine {
     let store = AuditStore::open(Arc::new(MemoryDisk::new()), "test", LOG).await.expect("it opens");
-    PartitionMachine::new(store).expect("a fresh log")
+    PartitionMachine::new(store, VersionRange::default()).expect("a fresh log")
 }
 
 fn control() -> HeaderV1 {
@@ -70,7 +70,7 @@ fn decide(ledger: &Ledger, amount: u64, ttl_s: u32) -> HeaderV1 {
 /// Applies an entry with a single command, and returns the encoded entry.
 fn apply(machine: &mut PartitionMachine, index: u64, now_ns: u64, header: HeaderV1) -> Bytes {
     let commands = vec![CommandV1 { header, body: vec![] }];
-    let entry = EntryV1 { apply_version: APPLY_VERSION, term: 1, now_ns, commands };
+    let entry = EntryV1 { version: ClusterVersion::FIRST, term: 1, now_ns, commands };
     let bytes = Bytes::from(rkyv::to_bytes::<Error>(&entry).expect("into memory").into_vec());
     machine.apply(1, index, &bytes, false).expect("it applies");
     bytes

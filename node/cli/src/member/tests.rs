@@ -17,6 +17,7 @@ fn view(node: u64, state: MemberState, reachable: bool) -> MemberView {
         state,
         addresses: Addresses::default(),
         key_fingerprint: String::new(),
+        release: None,
     };
     MemberView { member, reachable, replicas: 3, pending_deletions: vec![GroupId(7)] }
 }
@@ -29,6 +30,7 @@ fn members(views: Vec<MemberView>) -> MemberList {
     MemberList {
         cluster_id: String::new(),
         keyring_id: String::new(),
+        version: Default::default(),
         epoch: 3,
         members: views,
         moves: vec![MoveView { group: GroupId(5), from, to, step, waiting_for }],

@@ -169,6 +169,7 @@ mod tests {
                 state: *state,
                 addresses: Addresses::default(),
                 key_fingerprint: String::new(),
+                release: None,
             },
             reachable: true,
             replicas: 0,
@@ -201,6 +202,7 @@ mod tests {
             members: MemberList {
                 cluster_id: String::new(),
                 keyring_id: String::new(),
+                version: Default::default(),
                 epoch: 0,
                 members: nodes.iter().map(view).collect(),
                 moves,

@@ -168,7 +168,7 @@ fn wal_samples() -> Vec<Vec<u8>> {
 }
 
 fn control_entry() -> Bytes {
-    ControlEntryV1::Change(ChangeV1 { now_ns: 1, by: "a".into(), change: fixtures::control_command() }).to_bytes()
+    ControlEntryV1::Change(ChangeV1 { now_ns: 1, by: "a".into(), change: fixtures::control_command() }).to_bytes(Default::default())
 }
 
 fn apply(group: GroupId, entry: &[u8]) -> bool {
