@@ -235,6 +235,15 @@ groups:
           action: "Free space or enlarge the disk now. Run `df -h` and `nethical audit storage` to see what is using it. Do not delete files from the data directory."
           runbook: docs/operations/runbook.md#nethicaldiskfull
 
+      - alert: NethicalReplicaDiverged
+        expr: nethical_diverged_replicas > 0
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: "A replica on {{ $labels.instance }} has a different state than its peers"
+          action: "Stop any upgrade, and run `nethical cluster checksum`."
+          runbook: docs/operations/runbook.md#nethicalreplicadiverged
+
       - alert: NethicalCertificateExpiring
         expr: nethical_certificate_seconds_left < 14 * 86400
         labels: { severity: warn }

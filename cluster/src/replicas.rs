@@ -3,9 +3,10 @@
 //! Each partition is one Raft group. One more group, the *control group*, stores the cluster's
 //! configuration.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use nethical_audit_store::AuditStore;
@@ -57,6 +58,8 @@ pub struct LocalReplicas {
     pub(crate) acknowledged: Mutex<BTreeMap<(GroupId, u64), u64>>,
     /// The lifecycle state that each replica's actor has last published.
     pub(crate) lifecycles: Mutex<BTreeMap<GroupId, State>>,
+    /// The groups whose running replica has a different checksum than one of its peers.
+    pub(crate) mismatched: Mutex<BTreeSet<GroupId>>,
 }
 
 /// A replica of the control group.

@@ -177,6 +177,8 @@ async fn begin(
             join_all(runs).map(drop).boxed()
         });
     }
+    let checker = starter.clone();
+    spawn_task(&handles, "checksums", Kind::Writes, move |_| checker.clone().stop_diverged_replicas().boxed());
     let announcer = starter.clone();
     spawn_task(&handles, "join-requests", Kind::Talks, move |_| announcer.clone().reannounce_replicas().boxed());
     spawn_task(&handles, "replicas", Kind::Writes, move |_| supervise_replicas(starter.clone()).boxed());

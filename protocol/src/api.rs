@@ -34,6 +34,7 @@ mod stats;
 mod status;
 mod summary;
 mod tenant;
+mod upgrade;
 
 pub use adjustment::*;
 pub use agent::*;
@@ -63,6 +64,7 @@ pub use stats::*;
 pub use status::*;
 pub use summary::*;
 pub use tenant::*;
+pub use upgrade::*;
 
 /// Calls the visitor once for every operation, in the order used by the API reference page.
 pub fn visit_operations(visitor: &mut impl Visitor) {
@@ -91,5 +93,6 @@ pub fn visit_operations(visitor: &mut impl Visitor) {
     home::visit(visitor);
     group::visit(visitor);
     backup::visit(visitor);
+    upgrade::visit(visitor);
     status::visit(visitor);
 }

@@ -24,6 +24,7 @@ use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
 use nethical_protocol::limits::{SNAPSHOT_BYTES_MAX, SNAPSHOT_LOG_BYTES};
 use nethical_protocol::probe;
 
+use super::checksum::{self, Checksum};
 use super::codec::{self, AppendResponseV1, ChunkResponseV1, ChunkV1, TransferV1, VoteRequestV1, VoteResponseV1};
 use super::leadership::follow_leadership;
 use super::log_store::LogStore;
@@ -132,6 +133,7 @@ struct Inner {
     log: LogStore,
     snapshot_store: SnapshotStore,
     leadership: watch::Receiver<Leadership>,
+    checksum: watch::Receiver<Option<Checksum>>,
     timers: Arc<Timers>,
     /// The task that runs the timers. It is aborted on drop, because it holds a handle that would
     /// keep the Raft core (openraft's main task) running.
@@ -224,6 +226,7 @@ impl Group {
     async fn open(parts: GroupParts) -> Result<Self, Fault> {
         let GroupParts { id, replica, timing, env, log, snapshot_store, machine } = parts;
         let (adapter, restored) = Adapter::open(machine, snapshot_store.clone()).await?;
+        let checksum = adapter.checksum.subscribe();
         let network = Network { transport: env.transport.clone(), clock: env.clock.clone(), group: id };
         let raft = Raft::new(replica.0, config(id, timing), network, log.clone(), adapter)
             .await
@@ -247,6 +250,7 @@ impl Group {
                 log,
                 snapshot_store,
                 leadership,
+                checksum,
                 timers,
                 timers_task,
                 appends: Mutex::new(BTreeMap::new()),
@@ -312,6 +316,19 @@ impl Group {
             Ok(Err(ClientWriteError::ForwardToLeader(_))) => Err(ProposeError::NotLeader),
             Ok(Err(_)) | Err(_) => Err(ProposeError::Unknown),
         }))
+    }
+
+    /// Makes all replicas compute a [`Checksum`] at the same log index, and returns that index. This
+    /// must be called on the leader.
+    pub async fn request_checksum(&self) -> Result<u64, ProposeError> {
+        let reply = self.propose(Bytes::from_static(checksum::MARKER)).await?.await?;
+        reply.get::<u64>().as_deref().copied().ok_or(ProposeError::Unknown)
+    }
+
+    /// Returns a receiver for this replica's latest checksum. There is none until the replica has
+    /// applied a request for one since it started.
+    pub fn checksum(&self) -> watch::Receiver<Option<Checksum>> {
+        self.inner.checksum.clone()
     }
 
     /// Confirms with a quorum that this replica is still the leader, and waits until it has applied

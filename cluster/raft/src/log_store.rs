@@ -154,8 +154,10 @@ impl LogStore {
             )));
         }
         let command = |Entry { log_id, payload }| match payload {
-            EntryPayload::Normal(payload) => Some((term_of(&log_id), log_id.index, payload.0)),
-            EntryPayload::Blank | EntryPayload::Membership(_) => None,
+            EntryPayload::Normal(payload) if payload.0 != crate::checksum::MARKER => {
+                Some((term_of(&log_id), log_id.index, payload.0))
+            }
+            EntryPayload::Normal(_) | EntryPayload::Blank | EntryPayload::Membership(_) => None,
         };
         Ok(entries.into_iter().filter_map(command).collect())
     }

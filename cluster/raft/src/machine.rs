@@ -13,11 +13,13 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use openraft::storage::RaftSnapshotBuilder;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use nethical_env;
 use nethical_env::Fault;
 use nethical_protocol::{always, probe, sometimes};
 
+use super::checksum::{self, Checksum};
 use super::snapshot::SnapshotStore;
 use super::types::{
     EntryPayload, LogId, Reply, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, Types, term_of,
@@ -62,6 +64,8 @@ pub struct Adapter {
     /// The snapshot that was restored at startup. It is available only while the replica is
     /// starting.
     restored: Weak<Snapshot>,
+    /// The checksum at the latest marker entry.
+    pub(crate) checksum: watch::Sender<Option<Checksum>>,
 }
 
 impl Adapter {
@@ -78,7 +82,8 @@ impl Adapter {
         let found = snapshot_store.load().await.map_err(|error| Fault(error.to_string()))?.map(Arc::new);
         let membership = StoredMembership::default();
         let restored = Weak::new();
-        let mut adapter = Self { machine, snapshot_store, applied: None, membership, restored };
+        let checksum = watch::Sender::new(None);
+        let mut adapter = Self { machine, snapshot_store, applied: None, membership, restored, checksum };
         if let Some(found) = &found {
             restore(&mut *adapter.machine.lock(), &found.meta, &found.snapshot)?;
             adapter.applied = found.meta.last_log_id;
@@ -100,6 +105,11 @@ impl Adapter {
         );
         let mut machine = self.machine.lock();
         let reply = match payload {
+            EntryPayload::Normal(payload) if payload.0 == checksum::MARKER => {
+                machine.passed(term, index);
+                self.checksum.send_replace(Some(Checksum::new(index, machine.snapshot(), self.snapshot_store.clone())));
+                Reply::of(index)
+            }
             EntryPayload::Normal(payload) => machine.apply(term, index, &payload.0, wanted)?,
             EntryPayload::Blank => {
                 machine.passed(term, index);

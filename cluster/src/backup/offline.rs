@@ -353,6 +353,9 @@ impl Offline {
         }
         recovered.groups.retain(|_, log| !is_blank(log));
         recovered.groups.extend(salvaged.keys().map(|group| (*group, RecoveredGroup::default())));
+        let has_diverged = |group: &GroupId| identity.as_ref().is_ok_and(|identity| identity.has_diverged(*group));
+        let diverged: Vec<GroupId> = recovered.groups.keys().copied().filter(has_diverged).collect();
+        recovered.groups.retain(|group, _| !diverged.contains(group));
         let survivor = StoppedNode {
             offline: self,
             cluster_id: record.cluster_id,
@@ -367,7 +370,10 @@ impl Offline {
         // The control group sorts first, and must be saved first. A partition's backup must not depend
         // on configuration changes that are missing from the control group's backup.
         let groups = survivor.recovered.groups.keys().map(|group| (*group, survivor.store_url(*group))).collect();
-        Ok(save_each(groups, |group| survivor.save(group)).await)
+        let mut reports = save_each(groups, |group| survivor.save(group)).await;
+        let skipped = refused("not saved, because this replica differs from the other replicas");
+        reports.extend(diverged.into_iter().map(|group| GroupReport::failed(group, &skipped)));
+        Ok(reports)
     }
 }
 

@@ -24,6 +24,10 @@ impl ReportRequestV1 {
         let env = &membership.env;
         let ms = |time: Duration| time.as_millis() as u64;
         let waiting = membership.check_replicas().err().map(|why| format!("node {}: {why}", membership.options.node));
+        let mismatched = membership.replicas.mismatched.lock().clone();
+        let mismatches = mismatched
+            .iter()
+            .map(|group| format!("the replicas of partition {group} have differed; run `nethical cluster checksum`"));
         NodeReportV1 {
             node: membership.options.node.0,
             pid: membership.options.pid,
@@ -33,7 +37,7 @@ impl ReportRequestV1 {
             ready: membership.is_ready(),
             health: membership.own_health(),
             is_test_write_pending,
-            warnings: membership.home_warning().into_iter().chain(waiting).collect(),
+            warnings: membership.home_warning().into_iter().chain(waiting).chain(mismatches).collect(),
             settings: local_settings::of(&membership.options),
             outages: membership.outages(),
             detector: membership.context.detector.status(),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::limits::{SNAPSHOT_LOG_BYTES, WAL_PINNED_SEGMENTS_MAX};
+use nethical_protocol::version::ClusterVersion;
 use nethical_protocol::{buggify, probe};
 use nethical_raft::group::{Group, Progress};
 
@@ -69,7 +70,13 @@ pub(crate) async fn round(
     // too many WAL segments, purge those entries too. Otherwise, a group with little traffic would
     // keep its oldest entries forever, and the node could not delete any WAL segment.
     let needed_after = learners_matched(membership, group).into_iter().chain(backed_up(membership, group)).min();
-    group.purge(if pins { 0 } else { probe::knob("snapshot.keep-entries", KEPT_ENTRIES) }, needed_after).await;
+    let mut keep = if pins { 0 } else { probe::knob("snapshot.keep-entries", KEPT_ENTRIES) };
+    // After an upgrade, an empty replica must get the snapshot, because a later release may not support the
+    // version of the first entries.
+    if membership.topology.now().version > ClusterVersion::FIRST {
+        keep = keep.min(progress.snapshot.saturating_sub(1));
+    }
+    group.purge(keep, needed_after).await;
     if group.leadership().borrow().here {
         voters::settle(membership, group, changing);
         membership.lag.record(group.id(), group.log().last_index(), now);

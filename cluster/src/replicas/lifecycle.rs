@@ -324,6 +324,7 @@ impl State {
         match local {
             // A node that has deleted the data of a departing group is no longer one of its voters.
             _ if view.assignment != Assignment::Wanted && !has_data => self.enter(Phase::Absent),
+            Local::Diverged => self.block(Phase::Inspecting, Blocked::Diverged),
             Local::Salvaged => self.enter(Phase::Repairing),
             // An operator may put the snapshot back, and a salvage file would take precedence.
             Local::SnapshotMissing if view.peers.is_empty() => self.block(Phase::Syncing, Blocked::SnapshotMissing),

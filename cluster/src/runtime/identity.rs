@@ -31,6 +31,8 @@ pub struct Identity {
     pub(super) cluster: String,
     incarnations: BTreeMap<GroupId, u16>,
     lost: BTreeSet<GroupId>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    diverged: BTreeSet<GroupId>,
     pub(super) keyring_id: [u8; 32],
     /// The cluster id, or `None` until the id has been generated. Until then, this node runs no
     /// Raft group.
@@ -80,6 +82,7 @@ impl Identity {
                 cluster_id,
                 incarnations: BTreeMap::new(),
                 lost: BTreeSet::new(),
+                diverged: BTreeSet::new(),
             });
         };
         if (found.node, &found.cluster) != (node, &keyring.cluster) {
@@ -116,6 +119,7 @@ impl Identity {
         let replica = self.next_replica(group, heard_of);
         self.incarnations.insert(group, incarnation_of(replica.0));
         self.lost.remove(&group);
+        self.diverged.remove(&group);
         replica
     }
 
@@ -133,6 +137,16 @@ impl Identity {
     /// Records that this node's replica of `group` has lost acknowledged entries.
     pub fn lose(&mut self, group: GroupId) {
         self.lost.insert(group);
+    }
+
+    /// Records that the state of this node's replica of `group` differs from that of a majority.
+    pub fn mark_diverged(&mut self, group: GroupId) {
+        self.diverged.insert(group);
+    }
+
+    /// Returns `true` if [`Identity::mark_diverged`] was called for the current incarnation.
+    pub fn has_diverged(&self, group: GroupId) -> bool {
+        self.diverged.contains(&group)
     }
 
     /// Saves the identity durably.

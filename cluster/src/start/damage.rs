@@ -5,6 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use nethical_env::Env;
 use nethical_protocol::ids::{GroupId, ReplicaId};
@@ -17,6 +18,9 @@ use nethical_raft::wal::{OnFatal, RecoveredGroup, Wal, WalError, WalOptions};
 use crate::replicas::lifecycle::{Local, Outcome};
 use crate::runtime::identity::Identity;
 use crate::start::{Starter, sync_directories};
+
+/// Interval between checks for new checksums.
+const CHECKSUM_POLL: Duration = Duration::from_secs(1);
 
 /// Opens the write-ahead log.
 ///
@@ -51,6 +55,31 @@ pub(super) async fn open_log(env: &Env, identity: &mut Identity, on_fatal: OnFat
 }
 
 impl Starter {
+    /// Compares checksums, and stops the replicas that differ from a majority. They stay stopped after a
+    /// restart. Runs until the node stops.
+    pub(super) async fn stop_diverged_replicas(self: Arc<Self>) {
+        let env = &self.handles.env;
+        loop {
+            env.clock.tick(CHECKSUM_POLL).await;
+            for group in self.handles.checksums.run_round().await {
+                let id = group.id();
+                let mut identity = self.identity.lock().await;
+                // The replica may have been replaced during the comparison.
+                if identity.replica(id) != Some(group.replica()) || identity.is_lost(id) {
+                    continue;
+                }
+                tracing::error!(partition = %id, "the replica's state differs from the majority; stopping the replica");
+                sometimes!(true, "a diverged replica was stopped");
+                identity.mark_diverged(id);
+                if let Err(error) = identity.save(&env.disk).await {
+                    tracing::error!(partition = %id, %error, "cannot record the divergence; do not restart this node");
+                }
+                drop(identity);
+                group.stop().await;
+            }
+        }
+    }
+
     /// Returns a group's log, unless it is missing or contains only the initial vote.
     pub(super) fn written_log(&self, group: GroupId) -> Option<RecoveredGroup> {
         self.handles.replicas.wal.groups().remove(&group).filter(|log| !is_blank(log))
@@ -78,9 +107,9 @@ impl Starter {
         // Until the node has the bootstrap record, it does not know which cluster it belongs to.
         self.handles.topology.bootstrapped().await;
 
-        let (is_known, is_lost) = {
+        let (is_known, is_lost, has_diverged) = {
             let identity = self.identity.lock().await;
-            (identity.replica(group).is_some(), identity.is_lost(group))
+            (identity.replica(group).is_some(), identity.is_lost(group), identity.has_diverged(group))
         };
         let disk = &*self.handles.env.disk;
         let has_salvage = Salvage::groups(disk).await?.contains(&group);
@@ -88,6 +117,8 @@ impl Starter {
             Local::Unknown
         } else if is_lost {
             Local::Lost
+        } else if has_diverged {
+            Local::Diverged
         } else if has_salvage {
             match Salvage::load(disk, group).await {
                 Ok(_) => Local::Salvaged,

@@ -25,6 +25,7 @@ use crate::audit::storage::{self, AuditStorage};
 use crate::auth::{self, Auth};
 use crate::backup::repository::Repository;
 use crate::backup::{self, Backups};
+use crate::checksums::{self, Checksums};
 use crate::control::{self, ControlClient};
 use crate::decide::LeaderContext;
 use crate::decide::external::ExternalDetector;
@@ -58,6 +59,7 @@ use crate::service::peers::PeerService;
 use crate::split::{self, Splits};
 use crate::stats::{self, Stats};
 use crate::tenants::{self, Tenants};
+use crate::upgrade::{self, Upgrades};
 
 /// The handles of a running node. Only the startup code and the simulator have access to all of
 /// them.
@@ -96,6 +98,8 @@ pub struct NodeHandles {
     pub stats: Arc<Stats>,
     pub admission: Arc<AdmissionState>,
     pub backups: Arc<Backups>,
+    pub checksums: Arc<Checksums>,
+    upgrades: Arc<Upgrades>,
     decider: Decider,
     rpc_handlers: OnceLock<Arc<RpcHandlers>>,
 }
@@ -162,7 +166,7 @@ impl NodeHandles {
             context = LeaderContext { uses: env, options, topology, prepared, clock_monitor, machine, backup, rules, keys,
                 observers, detector; }
             replicas = LocalReplicas { uses: env, options, topology, machine, rpc, rules, backup; owns: wal; defaults:
-                control, partitions, audits, control_hint, acknowledged, lifecycles; }
+                control, partitions, audits, control_hint, acknowledged, lifecycles, mismatched; }
             repair = LogRepair { uses: env, options, topology, rpc, replicas; defaults: salvages; }
             control = ControlClient { uses: env, options, topology, keyring, prepared, clock_monitor, rpc, rules,
                 replicas; defaults: asked_tenants, heard, rate_limits, pages, tenants_wanted, nudged; }
@@ -200,13 +204,15 @@ impl NodeHandles {
             admission = AdmissionState { uses: env, topology, rpc; defaults: bans, floods; }
             backups = Backups { uses: env, options, topology, rpc, keys, replicas, storage; owns: repository, started_at;
                 defaults: verified; }
+            checksums = Checksums { uses: env, rpc, replicas; defaults: latest; }
+            upgrades = Upgrades { uses: control, checksums; }
         }
         let decider = Decider::new(router.clone());
         features! {
             handles = NodeHandles { uses: env, options, topology, keyring, machine, rpc, supervision, rules, keys,
                 context, replicas, repair, control, reader, signer, proofs, rotation, segment_writer, storage, agents,
                 erasure, approvals, auth, holds, membership, policy, quota, notifications, tenants, splits, router,
-                stats, admission, backups; owns: decider; defaults: rpc_handlers; }
+                stats, admission, backups, checksums, upgrades; owns: decider; defaults: rpc_handlers; }
         }
         handles
     }
@@ -238,6 +244,8 @@ impl NodeHandles {
         stats::register_rpcs(&self.stats, &mut handlers);
         admission::register_rpcs(&self.admission, &mut handlers);
         backup::register_rpcs(&self.backups, &mut handlers);
+        checksums::register_rpcs(&self.checksums, &mut handlers);
+        upgrade::register_rpcs(&self.upgrades, &mut handlers);
         let handlers = self.rpc_handlers.get_or_init(|| Arc::new(handlers)).clone();
         self.rpc.handlers.get_or_init(|| Arc::downgrade(&handlers));
         Arc::new(PeerService { replicas: self.replicas.clone(), handlers, was_member })
@@ -268,6 +276,8 @@ impl NodeHandles {
             &mut handlers,
         );
         backup::register(&self.backups, &mut handlers);
+        checksums::register(&self.checksums, &mut handlers);
+        upgrade::register(&self.upgrades, &mut handlers);
         add(&mut handlers);
         ClusterService {
             decider: self.decider.clone(),

@@ -9,7 +9,7 @@ use nethical_protocol::api::{
 use crate::connect::endpoint::EndpointArgs;
 use crate::member::{home, partition};
 use crate::output::{Format, numbers, report};
-use crate::{revert, when};
+use crate::{revert, upgrade, when};
 
 /// The subcommands of `nethical cluster`.
 #[derive(Debug, Subcommand)]
@@ -28,6 +28,18 @@ pub enum ClusterCommand {
     Confirm(ConfirmCommand),
     /// Roll back policies, limits and tenant settings to an earlier time.
     Revert(revert::RevertArgs),
+    /// Check that the replicas of every partition have the same state.
+    #[command(
+        after_help = "The cluster also does this once per hour. A replica that differs from the majority stops. \
+        Exits with 10 if replicas differ or one of them does not respond.\n\n\
+        Example:\n  nethical cluster checksum"
+    )]
+    Checksum(EndpointArgs),
+    /// Complete a rolling upgrade. Afterwards, the nodes cannot be rolled back.
+    #[command(after_help = "Until you run this command, upgraded nodes keep the formats and rules of the previous \
+        release. Exits with 3 if a node is unreachable or has not been upgraded, or if replicas differ.\n\n\
+        Examples:\n  nethical cluster finalize --dry-run\n  nethical cluster finalize")]
+    Finalize(upgrade::FinalizeArgs),
 }
 
 /// The subcommands of `nethical cluster confirm`, with which an operator confirms facts that a
@@ -86,6 +98,8 @@ pub async fn run(command: ClusterCommand, format: Format) -> anyhow::Result<()> 
         ClusterCommand::Block(command) => block(command, format).await,
         ClusterCommand::Confirm(command) => confirm(command, format).await,
         ClusterCommand::Revert(args) => revert::run(args, format).await,
+        ClusterCommand::Checksum(endpoint) => upgrade::checksum(&endpoint, format).await,
+        ClusterCommand::Finalize(args) => upgrade::finalize(args, format).await,
     }
 }
 

@@ -42,6 +42,7 @@ pub mod settle;
 pub mod stats;
 pub mod submit;
 pub mod tenant;
+mod upgrade;
 pub mod watch;
 pub mod when;
 

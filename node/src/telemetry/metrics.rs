@@ -23,6 +23,7 @@ use nethical_cluster::audit::storage::text_index::{
 };
 use nethical_cluster::audit::storage::warm_tier::{TIER_BYTES, TIER_SEGMENTS};
 use nethical_cluster::backup::status::{AGE_SECONDS as BACKUP_AGE_SECONDS, VERIFIED_AGE_SECONDS};
+use nethical_cluster::checksums::DIVERGED_REPLICAS;
 use nethical_cluster::decide::actor::supervisor::ACTOR_PANICS_TOTAL;
 use nethical_cluster::decide::external::SCANS_TOTAL as DETECTOR_SCANS_TOTAL;
 use nethical_cluster::decide::observers::agent_names::DROPPED_TOTAL as NAMES_DROPPED_TOTAL;
@@ -161,6 +162,9 @@ declare_metrics! {
          seconds",
         zero();
     Gauge MEMBERS, "Members of the cluster, by state", zero("state" => MemberState::ALL.map(MemberState::as_str));
+    Gauge CLUSTER_VERSION, "The active cluster version, and the oldest and newest version that this node supports",
+        zero("kind" => ["active", "oldest", "newest"]);
+    Gauge DIVERGED_REPLICAS, "Replicas on this node whose checksum differs from that of another replica", zero();
     Gauge MOVES_IN_PROGRESS, "Partitions that are being moved to other nodes", zero();
     Gauge CONTROL_LAST_CONTACT_SECONDS,
         "Seconds since this node last reached the control group; at 10 seconds the node stops making decisions",

@@ -346,7 +346,7 @@ fn the_digest_of_a_known_history_is_pinned() {
         bench.now_ns += SECOND_NS;
     }
     // If this digest changes, replicas that run different releases would diverge. Such a change
-    // requires a new apply version, the number that identifies how log entries are applied.
+    // requires a new cluster version, the number that identifies how log entries are applied.
     assert_eq!(hex::encode(bench.ledger.digest()), PINNED_DIGEST);
 }
 

@@ -167,7 +167,9 @@ impl Salvage {
             for entry in self.entries(next).take_while(|entry| entry.index <= run.last) {
                 let term = entry.term;
                 let index = entry.index;
-                if let EntryPayload::Normal(payload) = entry_of(entry)?.payload {
+                if let EntryPayload::Normal(payload) = entry_of(entry)?.payload
+                    && payload.0 != crate::checksum::MARKER
+                {
                     commands.push((term, index, payload.0));
                 }
             }

@@ -53,6 +53,9 @@ pub enum Blocked {
     /// The partition has run, and no replica has its data.
     #[error("has lost its only replica, which was on this node; restart with the original data")]
     OnlyCopyLost,
+    /// The replica's checksum differed from that of a majority of the replicas.
+    #[error("has stopped because its state differs from the other replicas: replace this node's data")]
+    Diverged,
 }
 
 fn listed(nodes: &[NodeId]) -> String {
@@ -63,7 +66,7 @@ impl Blocked {
     /// Returns the delay before the next attempt.
     pub fn retry_after(&self) -> Duration {
         match self {
-            Self::Failed(_) | Self::SnapshotMissing | Self::OnlyCopyLost => Duration::from_secs(2),
+            Self::Failed(_) | Self::SnapshotMissing | Self::OnlyCopyLost | Self::Diverged => Duration::from_secs(2),
             Self::LogMissing | Self::Unrepaired(_) => Duration::from_millis(500),
             _ => Duration::from_millis(100),
         }

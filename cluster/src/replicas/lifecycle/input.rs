@@ -38,6 +38,8 @@ pub enum Local {
     Lost,
     /// The identity file lists the replica, but the write-ahead log has no vote for it.
     LogMissing,
+    /// The state differs from that of a majority of the replicas.
+    Diverged,
     /// A salvage file exists.
     Salvaged,
     /// The snapshot is corrupt.
