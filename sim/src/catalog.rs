@@ -6,6 +6,7 @@
 /// typical programming mistakes. The simulator enables a bug by name at run time, and its checks
 /// must detect every bug.
 pub const PLANTED: &[(&str, &str)] = &[
+    ("rule-ignores-cluster-version", "An upgraded node applies its new rule before the upgrade is finalized."),
     ("no-dedupe", "A duplicate request is not detected and is executed again."),
     ("wal-not-synced-at-startup", "WAL recovery reads data from the page cache that a failed sync never made durable."),
     ("core-restarted-on-unsynced-log", "A stopped Raft core is restarted before its log entries are durable."),
@@ -299,6 +300,7 @@ pub const KNOBS: &[(&str, &str)] = &[
     ("archive.every-ms", "time between two checks for audit segments to offload to the backup"),
     ("archive.after-ms", "age, in log time, at which a segment enters the archive tier and loses its text index"),
     ("backup.batches", "number of incremental batches after which a new full backup is written"),
+    ("checksum.every-ms", "time between two comparisons of a partition's replicas"),
     ("backup.point-ms", "time between two restore points"),
     ("retention.age-s-min", "shortest retention period that can be configured for bodies, in seconds"),
     ("retention.grace-s", "time from the expiry of a body until it may be deleted, in seconds of log time"),
@@ -416,6 +418,9 @@ pub const SOMETIMES: &[&str] = &[
     "an entry of another term was refused",
     "an erasure completed",
     "an erasure waited for a replica",
+    "an upgrade was finalized",
+    "no snapshot or backup needed the previous cluster version",
+    "the checksums of all replicas were compared",
     "an idle actor was passivated",
     "an offloaded audit segment was copied as a stub",
     "an offloaded audit segment was fetched to remove expired bodies",

@@ -104,6 +104,10 @@ impl Nemesis {
             Fault::Bandwidth { from, to, bytes_per_s } => link(from, to, Effect::Bandwidth(*bytes_per_s)),
             Fault::Power { .. } | Fault::ZoneLost { .. } | Fault::RegionLost { .. } => self.power_off_all(entry),
             Fault::Kill { node } => fleet.power_off(NodeId(*node), id, CrashKind::Process),
+            Fault::Install { node, is_next } => {
+                fleet.power_off(NodeId(*node), id, CrashKind::Process);
+                fleet.install(NodeId(*node), *is_next);
+            }
             Fault::Wipe { node } => fleet.power_off(NodeId(*node), id, CrashKind::Wipe),
             Fault::ForeignDisk { node } => {
                 fleet.begin_fault(NodeId(*node), id);
@@ -169,7 +173,9 @@ impl Nemesis {
             | Fault::BlackHole { .. }
             | Fault::Bandwidth { .. } => fleet.links().end(id),
             Fault::Power { .. } | Fault::ZoneLost { .. } | Fault::RegionLost { .. } => self.power_on_all(entry),
-            Fault::Kill { node } | Fault::Wipe { node } => fleet.power_on(NodeId(*node), id),
+            Fault::Kill { node } | Fault::Install { node, .. } | Fault::Wipe { node } => {
+                fleet.power_on(NodeId(*node), id)
+            }
             Fault::ForeignDisk { node } => {
                 fleet.power_off(NodeId(*node), id, CrashKind::Clean);
                 fleet.put_own_disk(NodeId(*node));

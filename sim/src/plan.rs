@@ -438,6 +438,8 @@ pub enum AdminOpKind {
         /// cluster's signing key.
         node: u64,
     },
+    /// Finalize an upgrade, and retry for a while if the cluster refuses.
+    Finalize,
 }
 
 impl AdminOpKind {
@@ -592,6 +594,7 @@ impl WorkSpec {
                 | AdminOpKind::Stop { .. }
                 | AdminOpKind::Key { .. }
                 | AdminOpKind::Join
+                | AdminOpKind::Finalize
                 | AdminOpKind::Leave { .. }
                 | AdminOpKind::Forget { .. }
                 | AdminOpKind::Waver { .. }

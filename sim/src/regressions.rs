@@ -39,6 +39,7 @@ pub const ALL: &[Regression] = &[
     regression("home-store-ignored", "residency-is-enforced", "residency:"),
     regression("forward-outside-residency", "residency-is-enforced", "residency:"),
     regression("query-outside-residency", "residency-is-enforced", "residency:"),
+    regression("rule-ignores-cluster-version", "one-node-is-upgraded", "checksum:"),
     regression("zones-ignored", "zone-outage", "placement:"),
     regression("revocation-counts-partitions", "quarantine-during-isolation", "callers:"),
     regression("pre-election-control-contact-used", "hold-on-partition-without-quorum", "hold:"),

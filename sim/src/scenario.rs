@@ -36,6 +36,7 @@ mod retention;
 mod split;
 mod text;
 mod tier;
+mod upgrade;
 mod witness;
 
 /// A named scenario.
@@ -241,6 +242,7 @@ pub fn all() -> &'static [Scenario] {
             split::SCENARIOS,
             homes::SCENARIOS,
             disaster::SCENARIOS,
+            upgrade::SCENARIOS,
         ];
         themes.concat()
     });

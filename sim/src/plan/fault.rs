@@ -119,6 +119,13 @@ pub enum Fault {
         /// The node to kill.
         node: u64,
     },
+    /// Kills a node's process, and replaces its binary before it restarts.
+    Install {
+        /// The affected machine.
+        node: u64,
+        /// Whether to install the next release. Otherwise the node is rolled back.
+        is_next: bool,
+    },
     /// Powers off a machine and replaces its disk with an empty one.
     Wipe {
         /// The affected machine.
@@ -366,6 +373,7 @@ impl Fault {
             Self::ZoneLost { .. } => "zone-lost",
             Self::RegionLost { .. } => "region-lost",
             Self::Kill { .. } => "kill",
+            Self::Install { .. } => "install",
             Self::Wipe { .. } => "wipe",
             Self::ForeignDisk { .. } => "foreign-disk",
             Self::SlowDisk { .. } => "slow-disk",
@@ -424,6 +432,7 @@ impl Fault {
             Self::Power { nodes } | Self::LyingDisk { nodes } | Self::AwayStore { nodes } => nodes.clone(),
             Self::StopAt { node: 0, .. } | Self::WaitAt { node: 0, .. } => Vec::new(),
             Self::Kill { node }
+            | Self::Install { node, .. }
             | Self::Wipe { node }
             | Self::ForeignDisk { node }
             | Self::SlowDisk { node, .. }
@@ -468,6 +477,8 @@ impl Fault {
             Self::ZoneLost { region, zone } => format!("zone {zone} of {region} is lost"),
             Self::RegionLost { region } => format!("region {region} is lost"),
             Self::Kill { node } => format!("process {node} killed"),
+            Self::Install { node, is_next: true } => format!("node {node} upgraded"),
+            Self::Install { node, is_next: false } => format!("node {node} rolled back"),
             Self::Wipe { node } => format!("disk of node {node} replaced"),
             Self::ForeignDisk { node } => format!("disk of node {node} swapped with another cluster's"),
             Self::SlowDisk { node, delay_ms } => format!("disk of node {node} +{delay_ms} ms"),

@@ -27,6 +27,7 @@ mod phases;
 mod places;
 mod retention;
 mod tiers;
+mod upgrades;
 
 pub use places::{BUGGIFIED, PLACES};
 
@@ -177,6 +178,7 @@ pub fn draw_within(seed: u64, seconds: u64, shape: &Shape) -> Plan {
         plan.drawn_for_s = Some(seconds).filter(|_| plan.length_ms != length_ms);
     }
     disasters::draw(&mut plan);
+    upgrades::draw(&mut plan);
     phases::draw(&mut plan);
     plan.drawn_for_s = Some(seconds).filter(|_| plan.length_ms != length_ms);
     plan

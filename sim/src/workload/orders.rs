@@ -73,6 +73,7 @@ impl Workload {
             | AdminOpKind::Move { .. }) => {
                 ("members", format!("{order:?}"), self.change_members(&order, &mut rng).await)
             }
+            AdminOpKind::Finalize => ("upgrade", "finalize".to_owned(), self.finalize(&mut rng).await),
             AdminOpKind::CreateHome(spec) => ("home", spec.name.clone(), self.create_home(&spec, &mut rng).await),
             AdminOpKind::Widen { home, region } => {
                 ("home", format!("{home} also in {region}"), self.widen(&home, &region, &mut rng).await)
@@ -99,6 +100,22 @@ impl Workload {
         self.history.ordered(done.is_ok());
         let words = done.map_or_else(|problem| format!("{what}: {problem}"), |()| what.clone());
         self.fleet.event(None, kind, &[("what", Field::Text(&words))]);
+    }
+
+    async fn finalize(&self, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
+        const RETRY_FOR: Duration = Duration::from_secs(12);
+
+        let deadline = self.now() + RETRY_FOR;
+        loop {
+            let finalize = || FinalizeUpgrade { body: DryRun::default() };
+            let result = self.administer(rng, move |service| async move { service.execute(finalize()).await }).await;
+            let is_complete = result.as_ref().is_ok_and(|status| status.pending.is_empty());
+            sometimes!(is_complete, "no snapshot or backup needed the previous cluster version");
+            if is_complete || self.now() >= deadline {
+                return result.map(drop);
+            }
+            self.fleet.clock().sleep(Duration::from_secs(1)).await;
+        }
     }
 
     async fn canary(&self, rng: &mut ChaCha12Rng, percent: u8) -> Result<(), Problem> {
