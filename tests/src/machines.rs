@@ -121,8 +121,7 @@ impl Machines {
         for node in nodes {
             let name = format!("{cluster}/node-{node}");
             let line = format!("exec \"$BINARY\" node --config {name}/config.toml 2>>{cluster}-{node}.log");
-            let process = Process::spawn(self.shell(&line).stdout(Stdio::null())).expect("it starts");
-            self.nodes.insert(name, process);
+            self.spawn(&name, &line);
         }
     }
 
@@ -130,7 +129,12 @@ impl Machines {
     /// `name` identifies the node for [`Machines::kill`].
     pub fn start_with(&mut self, name: &str, variables: &str) {
         let line = format!("exec env {variables} \"$BINARY\" node 2>>{name}.log");
-        let process = Process::spawn(self.shell(&line).stdout(Stdio::null())).expect("it starts");
+        self.spawn(name, &line);
+    }
+
+    /// Runs a shell command in the background. `name` identifies it for [`Machines::kill`].
+    pub fn spawn(&mut self, name: &str, line: &str) {
+        let process = Process::spawn(self.shell(line).stdout(Stdio::null())).expect("it starts");
         self.nodes.insert(name.to_owned(), process);
     }
 

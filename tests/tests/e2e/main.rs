@@ -57,5 +57,6 @@ mod summaries;
 mod tail;
 mod text;
 mod traces;
+mod upgrade;
 mod usage;
 mod witness;
