@@ -41,6 +41,10 @@ names: []
 # Whether the nodes serve HTTP over TLS. Disable this only if a service mesh encrypts the traffic.
 tls: true
 
+# Name of a secret with the files tls.crt, tls.key and ca.crt, such as cert-manager creates. The nodes
+# serve HTTP with this certificate instead of their own. See docs/operations/cert-manager.md.
+tlsSecret: ""
+
 # Name of the secret that contains the files from `nethical init`. Defaults to the release's name.
 secret: ""
 

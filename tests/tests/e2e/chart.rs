@@ -24,11 +24,12 @@ fn rendered(settings: &[&str]) -> String {
 fn the_chart_passes_lint_and_rejects_invalid_values() {
     let lint = helm(&["lint", "--strict"], &[IMAGE]);
     assert!(lint.status.success(), "{}", String::from_utf8_lossy(&lint.stdout));
-    let refused: [(&[&str], &str); 4] = [
+    let refused: [(&[&str], &str); 5] = [
         (&[], "image.repository is missing"),
         (&[IMAGE, "nodes=2"], "at least minNodes"),
         (&[IMAGE, "region="], "region is missing"),
         (&[IMAGE, "settings.node\\.id=7"], "node.id cannot be overridden"),
+        (&[IMAGE, "tls=false,tlsSecret=zoo-tls"], "tlsSecret has no effect"),
     ];
     for (settings, why) in refused {
         let output = helm(&["template", "zoo"], settings);

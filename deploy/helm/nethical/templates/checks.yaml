@@ -8,6 +8,9 @@
 {{- if lt (int .Values.nodes) (max 1 (int .Values.minNodes)) }}
   {{- fail "nodes must be at least minNodes, and at least 1" }}
 {{- end }}
+{{- if and .Values.tlsSecret (not .Values.tls) }}
+  {{- fail "tlsSecret has no effect with tls=false: remove one of the two values" }}
+{{- end }}
 {{- range $path, $_ := .Values.settings }}
   {{- if and (regexMatch "^(node|home|join|tls|keys|cluster)\\." $path) (ne $path "cluster.replace_after_s") }}
     {{- fail (printf "settings: %s cannot be overridden, because the chart or `nethical init` sets it" $path) }}

@@ -100,6 +100,10 @@ spec:
             - { name: NETHICAL_LISTEN_HEALTH, value: "[::]:8080" }
             - { name: NETHICAL_TLS_HTTP, value: {{ .Values.tls | quote }} }
             - { name: NETHICAL_TLS_NAMES, value: {{ prepend .Values.names (printf "%s,%s.%s.svc" .Release.Name .Release.Name .Release.Namespace) | join "," | quote }} }
+            {{- if .Values.tlsSecret }}
+            - { name: NETHICAL_TLS_HTTP_CERT, value: /etc/tls/tls.crt }
+            - { name: NETHICAL_TLS_HTTP_KEY, value: /etc/tls/tls.key }
+            {{- end }}
             {{- include "nethical.settings" . | trim | nindent 12 }}
             {{- with .Values.env }}
             {{- toYaml . | nindent 12 }}
@@ -132,6 +136,10 @@ spec:
           securityContext: {{- include "nethical.locked" . | nindent 12 }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/nethical }
+            {{- if .Values.tlsSecret }}
+            # Mount the whole directory, because a file mounted with subPath is not updated on renewal.
+            - { name: tls, mountPath: /etc/tls, readOnly: true }
+            {{- end }}
             {{- with .Values.volumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -145,6 +153,15 @@ spec:
               {{- range list "config.toml" "kek" "keyring" }}
               - { key: {{ . }}, path: {{ . }} }
               {{- end }}
+        {{- with .Values.tlsSecret }}
+        - name: tls
+          secret:
+            secretName: {{ . }}
+            defaultMode: 0440
+            items:
+              - { key: tls.crt, path: tls.crt }
+              - { key: tls.key, path: tls.key }
+        {{- end }}
         {{- with .Values.volumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}

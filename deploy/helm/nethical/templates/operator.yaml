@@ -26,13 +26,16 @@ spec:
           command: [nethical-operator, {{ .Release.Name }}, --token-file, /etc/nethical/admin-token]
           env:
             - { name: NETHICAL_ENDPOINT, value: "{{ include "nethical.scheme" . }}://{{ .Release.Name }}:8000" }
-            - { name: NETHICAL_CA, value: /etc/nethical/ca.pem }
+            - { name: NETHICAL_CA, value: {{ if .Values.tlsSecret }}/etc/tls/ca.crt{{ else }}/etc/nethical/ca.pem{{ end }} }
           resources:
             requests: { cpu: 10m, memory: 32Mi }
             limits: { memory: 128Mi }
           securityContext: {{- include "nethical.locked" . | nindent 12 }}
           volumeMounts:
             - { name: credentials, mountPath: /etc/nethical, readOnly: true }
+            {{- if .Values.tlsSecret }}
+            - { name: tls, mountPath: /etc/tls, readOnly: true }
+            {{- end }}
       volumes:
         - name: credentials
           secret:
@@ -41,6 +44,14 @@ spec:
             items:
               - { key: admin-token, path: admin-token }
               - { key: ca.pem, path: ca.pem }
+        {{- with .Values.tlsSecret }}
+        - name: tls
+          secret:
+            secretName: {{ . }}
+            defaultMode: 0440
+            items:
+              - { key: ca.crt, path: ca.crt }
+        {{- end }}
 ---
 apiVersion: v1
 kind: ServiceAccount
