@@ -9,7 +9,6 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use nethical_audit::keys::Keyring;
 use nethical_env::Env;
 use nethical_protocol::ids::NodeId;
 
@@ -24,6 +23,7 @@ use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
 use crate::rules::transfer::PageSource;
 use crate::rules::validation::Validator;
+use crate::runtime::live_keyring::LiveKeyring;
 use crate::runtime::log_time::ClockMonitor;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{PendingResponse, Rpc, rpcs};
@@ -46,7 +46,7 @@ pub struct ControlClient {
     pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
-    pub keyring: Arc<Keyring>,
+    pub keyring: Arc<LiveKeyring>,
     pub prepared: Arc<Prepared>,
     pub clock_monitor: Arc<ClockMonitor>,
     pub rpc: Arc<Rpc>,

@@ -12,6 +12,7 @@ pub mod audit;
 pub mod auth;
 pub mod backup;
 pub mod checksums;
+pub mod cluster_keys;
 pub mod control;
 pub mod decide;
 pub mod erasure;

@@ -9,7 +9,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use nethical_audit::keys::Keyring;
 use nethical_env::Env;
 use nethical_protocol::api::*;
 use nethical_protocol::ids::NodeId;
@@ -33,6 +32,7 @@ use crate::membership::status::status_for;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::runtime::bootstrap::{self, BootstrapRecordV1, Refusal};
+use crate::runtime::live_keyring::LiveKeyring;
 use crate::runtime::log_time::ClockMonitor;
 use crate::runtime::machine::MachineStatus;
 use crate::runtime::options::Options;
@@ -68,7 +68,7 @@ pub struct Membership {
     pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
-    pub keyring: Arc<Keyring>,
+    pub keyring: Arc<LiveKeyring>,
     /// The cluster id. It is set once this node learns it from its keyring, its disk or the
     /// bootstrap record.
     pub cluster_id: Arc<OnceLock<[u8; 32]>>,

@@ -13,7 +13,6 @@
 
 use std::sync::Arc;
 
-use nethical_audit::keys::Keyring;
 use nethical_env::Env;
 use nethical_env::rate_limit::RateLimiter;
 use nethical_protocol::api::{ListChannels, PutChannel, RemoveChannel, TestChannel};
@@ -29,6 +28,7 @@ use crate::quota::Quota;
 use crate::replicas::LocalReplicas;
 use crate::rules::ControlCommandV1;
 use crate::rules::cache::Rules;
+use crate::runtime::live_keyring::LiveKeyring;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::rpcs;
 use crate::runtime::topology::TopologyWatch;
@@ -50,7 +50,7 @@ pub struct Notifications {
     pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
-    pub keyring: Arc<Keyring>,
+    pub keyring: Arc<LiveKeyring>,
     pub rules: Arc<Rules>,
     pub replicas: Arc<LocalReplicas>,
     pub control: Arc<ControlClient>,

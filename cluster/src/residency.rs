@@ -18,6 +18,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use nethical_audit::keys::shared::MASTER;
 use nethical_protocol::api::RemoteHome;
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::error::{Code, Problem, Redirect};
@@ -78,6 +79,12 @@ pub fn admits_request(rules: &Rules, topology: &TopologyWatch, from: NodeId, car
         }
     };
     group.is_some_and(|group| residency.admits(group, from)) || probe::planted("query-outside-residency")
+}
+
+/// Returns `true` if a node in `region` may have the backup keys of `home`. Every node may have the keys of
+/// [`MASTER`].
+pub fn may_have_keys(topology: &Topology, home: &str, region: &str) -> bool {
+    home == MASTER || topology.home(home).is_some_and(|home| home.spec.allows(region))
 }
 
 impl Residency {

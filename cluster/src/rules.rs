@@ -17,6 +17,7 @@
 
 use std::ops::Deref;
 
+use nethical_audit::keys::shared::KeyRecord;
 use nethical_protocol::action::money;
 use nethical_protocol::api::{EventType, PriceChange};
 use nethical_protocol::control::caller::Role;
@@ -50,6 +51,7 @@ mod facts;
 pub mod grants;
 pub mod holds;
 pub mod homes;
+pub mod key_records;
 pub mod legal_holds;
 pub mod log;
 mod machine;
@@ -244,6 +246,8 @@ pub enum ControlCommandV1 {
     StartSession(sessions::SessionV1),
     /// Ends the login session with this id.
     EndSession(String),
+    /// Activates a new master key, or a new backup key of a home.
+    PutKeys(KeyRecord),
 }
 
 impl ControlCommandV1 {
@@ -282,6 +286,7 @@ impl ControlCommandV1 {
             Self::RevokeCredential { id, .. } => credentials::revoke(state, id),
             Self::StartSession(session) => Ok(sessions::start(state, session)),
             Self::EndSession(id) => Ok(sessions::end(state, id)),
+            Self::PutKeys(record) => key_records::put(state, record),
             Self::PutIssuer(spec) => credentials::issuers::put(state, spec),
             Self::RemoveIssuer { name, .. } => credentials::issuers::remove(state, name),
             Self::EndTenant(command) => check::ending::end(state, command),
@@ -320,6 +325,7 @@ impl ControlCommandV1 {
                 | Self::AddAdminToken(_)
                 | Self::StartSession(_)
                 | Self::EndSession(_)
+                | Self::PutKeys(_)
                 | Self::RevokeCredential { .. }
                 | Self::PutIssuer(_)
                 | Self::RemoveIssuer { .. }
@@ -338,7 +344,7 @@ impl ControlCommandV1 {
     pub(crate) fn awaited(&self) -> AckScope {
         let is_planted = probe::planted("revocation-counts-partitions");
         match self {
-            Self::Signing(_) | Self::Topology(_) | Self::CloseErasures(_) => AckScope::Nobody,
+            Self::Signing(_) | Self::Topology(_) | Self::CloseErasures(_) | Self::PutKeys(_) => AckScope::Nobody,
             Self::PutCredential { .. } | Self::RevokeCredential { .. } if !is_planted => AckScope::Nodes,
             Self::PutIssuer(_) | Self::RemoveIssuer { .. } | Self::Block { .. } | Self::Unblock(_) => AckScope::Nodes,
             Self::AddAdminToken(_) | Self::StartSession(_) | Self::EndSession(_) => AckScope::Nodes,
@@ -555,6 +561,8 @@ pub enum EventV1 {
     },
     /// The erasures that were requested at these revisions are complete.
     ErasuresClosed(Vec<ControlRevision>),
+    /// A new master key, or a new backup key of a home, was activated.
+    Keys(KeyRecord),
     /// A user logged in to the web console.
     SessionStarted(sessions::SessionV1),
     /// A user logged out.
@@ -635,6 +643,7 @@ impl EventV1 {
             Self::CredentialRevoked { id, .. } => format!("credential {id} revoked"),
             Self::SessionStarted(session) => format!("login session {} started", session.id),
             Self::SessionEnded { id, .. } => format!("login session {id} ended"),
+            Self::Keys(record) => key_records::describe(record),
             Self::Issuer(spec) => format!("OIDC issuer {} configured", spec.name),
             Self::IssuerRemoved { name } => format!("OIDC issuer {name} removed"),
             Self::Blocked { network, .. } => format!("network {network} blocked"),

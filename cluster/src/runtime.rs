@@ -8,6 +8,7 @@ pub mod cbor;
 pub mod identity;
 pub mod key_file;
 mod leader_searches;
+pub mod live_keyring;
 pub mod log_time;
 pub mod machine;
 mod marzullo;

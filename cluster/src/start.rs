@@ -26,7 +26,6 @@ use crate::audit::rotation;
 use crate::audit::signing::signing_seeds::SigningSeeds;
 use crate::audit::storage::{scrub, text_index, warm_tier};
 use crate::auth::{admin_keys, issuer_keys};
-use crate::backup;
 use crate::control::{compact, sync};
 use crate::decide::ring_keys::KekStore;
 use crate::erasure::close;
@@ -45,6 +44,7 @@ use crate::start::handles::{NodeHandles, Opened};
 use crate::start::view::Assignments;
 use crate::stats::sums;
 use crate::tenants::deletion;
+use crate::{backup, cluster_keys};
 
 mod actor;
 mod callers;
@@ -61,9 +61,10 @@ const ROUND: Duration = Duration::from_millis(500);
 type Start = fn(Arc<NodeHandles>) -> BoxFuture<'static, ()>;
 
 /// The supervised background tasks, with the names that are shown to operators.
-const MAINTENANCE: [(&str, Kind, Start); 25] = [
+const MAINTENANCE: [(&str, Kind, Start); 26] = [
     ("control-events", Kind::Writes, |handles| sync::run(handles.control.clone()).boxed()),
     ("control-compaction", Kind::Talks, |handles| compact::run(handles.control.clone()).boxed()),
+    ("cluster-keys", Kind::Writes, |handles| cluster_keys::run(handles.cluster_keys.clone()).boxed()),
     ("closed-erasures", Kind::Talks, |handles| close::run(handles.erasure.clone()).boxed()),
     ("new-tenants", Kind::Talks, |handles| sync::provision(handles.control.clone()).boxed()),
     ("clock-probes", Kind::Talks, |handles| clock_probes::run(handles.membership.clone()).boxed()),

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use anyhow::Context;
 use ring::rand::{SecureRandom, SystemRandom};
 
-use nethical_audit::keys::Keyring;
+use nethical_audit::keys::recovery::RecoveryKey;
 use nethical_cluster::backup::offline::Offline;
 use nethical_cluster::backup::repository::{BackupError, Repository};
+use nethical_cluster::runtime::live_keyring::LiveKeyring;
 use nethical_cluster::runtime::options::BackupLocation;
 use nethical_env::{BackupStores, Clock, ObjectStorage, RealClock, Scope};
 use nethical_ledger::version::SUPPORTED;
@@ -36,15 +37,20 @@ pub fn open_stores(location: &BackupLocation, clock: &Arc<dyn Clock>) -> anyhow:
 }
 
 /// Opens a backup for use without a running node. `dir` becomes the root of [`Offline::disk`].
-pub fn offline(location: BackupLocation, keyring: Keyring, dir: &Path) -> anyhow::Result<Offline> {
+pub fn offline(
+    location: BackupLocation,
+    keyring: &Arc<LiveKeyring>,
+    recovery_key: Option<RecoveryKey>,
+    dir: &Path,
+) -> anyhow::Result<Offline> {
     let clock: Arc<dyn Clock> = Arc::new(RealClock::new());
     let mut seed = [0; 32];
     SystemRandom::new().fill(&mut seed).ok().context("the system random number generator failed")?;
     let scope = Scope::new(seed);
     let pool = Arc::new(RealBlockingPool::default());
-    let repository = Repository::new(open_stores(&location, &clock)?, location, &keyring, scope.clone(), pool.clone());
+    let repository = Repository::new(open_stores(&location, &clock)?, location, keyring, scope.clone(), pool.clone());
     let disk = Arc::new(RealDisk::new(dir).with_context(|| format!("opening {}", dir.display()))?);
-    Ok(Offline { repository, keyring, supported: SUPPORTED, clock, scope, pool, disk })
+    Ok(Offline { repository, keyring: keyring.clone(), recovery_key, supported: SUPPORTED, clock, scope, pool, disk })
 }
 
 /// Converts a backup error to a command error. The exit code is 1 if an object store is

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! DIR/ca/ca.pem    the certificate of the cluster's CA, for clients
+//! DIR/recovery-key decrypts the keys that the cluster generates, for a restore
 //! DIR/node-<k>/    everything that node k needs, to be copied to its host
 //! DIR/node-<k>/config.toml, ca.pem, keyring, kek, data/
 //! ```
@@ -38,7 +39,7 @@ pub fn provision(dir: &Path, head: &str, shared: &Settings, nodes: &[PeerConfig]
     let first = home::nodes(dir)?.into_iter().find(|own| own.join("keyring").exists());
     let cluster_keys = match first.as_deref().map(keys::read_keyring).transpose()?.flatten() {
         Some(existing) => existing,
-        None => keys::generate(shared.get("cluster.name").map_or("", String::as_str))?,
+        None => keys::generate(shared.get("cluster.name").map_or("", String::as_str), dir)?,
     };
     provision_with(dir, head, shared, nodes, &cluster_keys)
 }
@@ -52,7 +53,7 @@ fn provision_with(
     cluster_keys: &Keyring,
 ) -> anyhow::Result<()> {
     files::make(dir.join("ca"))?;
-    files::replace(&dir.join("ca/ca.pem"), cluster_keys.ca_cert_pem.as_bytes())?;
+    files::replace(&dir.join("ca/ca.pem"), cluster_keys.ca().cert_pem.as_bytes())?;
     for node in nodes {
         let own = dir.join(format!("node-{}", node.id));
         if own.join("data").join(LEFT).exists() {

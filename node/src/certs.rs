@@ -4,7 +4,8 @@
 //! exist only in memory.
 //!
 //! - The *peer certificate* identifies the node to other nodes. It is valid as long as the CA. Peers
-//!   also check the node's pinned key and its membership, so expiry would add no protection.
+//!   also check the node's pinned key and its membership, so neither expiry nor a new CA would add
+//!   protection.
 //! - The *server certificate* identifies the listeners to clients. It has a new key each time, and
 //!   [`crate::renewal`] replaces it before it expires.
 #![allow(clippy::disallowed_methods, reason = "the node's outermost layer: certificates are dated by the wall clock")]
@@ -22,6 +23,7 @@ use sha2::{Digest, Sha256};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use nethical_audit::keys::Keyring;
+use nethical_audit::keys::shared::Authority;
 use nethical_protocol::ids::NodeId;
 
 /// Validity period of the CA.
@@ -30,14 +32,13 @@ const CA_LIFETIME: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// certificate. This must cover `nethical dev --sample`, whose clock starts four weeks in the past.
 const BACKDATED: Duration = Duration::from_secs(30 * 86_400);
 
-/// A certificate authority (CA).
-#[derive(Clone)]
-pub struct Ca {
-    /// The CA certificate in PEM format.
-    pub cert_pem: String,
-    /// The CA's private key in PEM format.
-    pub key_pem: String,
-}
+/// Maximum number of previous CAs whose clients still accept the current CA. Verifiers limit the length
+/// of a chain.
+const CROSS_CERTS_MAX: usize = 4;
+
+/// A certificate authority (CA) that can issue certificates.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Ca(pub Authority);
 
 /// A TLS identity: a certificate chain, its private key and the trusted CAs.
 pub struct Identity {
@@ -52,22 +53,53 @@ pub struct Identity {
 impl Ca {
     /// Creates a self-signed CA.
     pub fn generate() -> anyhow::Result<Self> {
-        let key = KeyPair::generate().context("generating the CA key")?;
-        let mut params = params("nethical authority", Vec::new(), CA_LIFETIME)?;
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let certificate = params.self_signed(&key).context("signing the CA certificate")?;
-        Ok(Self { cert_pem: certificate.pem(), key_pem: key.serialize_pem() })
+        Self::generate_after(None)
     }
 
-    /// Returns the CA that a keyring contains.
-    pub fn of(keyring: &Keyring) -> Self {
-        Self { cert_pem: keyring.ca_cert_pem.clone(), key_pem: keyring.ca_key_pem.clone() }
+    /// Creates a self-signed CA that `previous` also signs (a cross-certificate, RFC 5280 §3.2), so that
+    /// clients that trust only `previous` keep working.
+    pub fn successor(previous: &Authority) -> Result<Authority, String> {
+        Self::generate_after(Some(&Self(previous.clone()))).map(|ca| ca.0).map_err(|error| format!("{error:#}"))
+    }
+
+    fn generate_after(previous: Option<&Self>) -> anyhow::Result<Self> {
+        let key = KeyPair::generate().context("generating the CA key")?;
+        let key_pem = key.serialize_pem();
+        let fingerprint = fingerprint(&key_pem)?;
+        // Verifiers find an issuer by its name, so each CA needs its own.
+        let mut params = params(&format!("nethical authority {}", &fingerprint[..8]), Vec::new(), CA_LIFETIME)?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let cert_pem = params.self_signed(&key).context("signing the CA certificate")?.pem();
+
+        let mut cross_certs_pem = Vec::new();
+        if let Some(previous) = previous {
+            params.use_authority_key_identifier_extension = true;
+            cross_certs_pem.push(params.signed_by(&key, &previous.issuer()?).context("signing the new CA")?.pem());
+            cross_certs_pem.extend(previous.0.cross_certs_pem.iter().take(CROSS_CERTS_MAX - 1).cloned());
+        }
+        Ok(Self(Authority { cert_pem, key_pem, cross_certs_pem, fingerprint }))
+    }
+
+    /// Returns the CA whose certificates clients and joining nodes see.
+    pub fn current(keyring: &Keyring) -> Self {
+        Self(keyring.ca().clone())
+    }
+
+    /// Returns the CA that issues the certificates with which members authenticate each other.
+    pub fn of_peers(keyring: &Keyring) -> Self {
+        Self(keyring.first_ca.clone())
+    }
+
+    /// Returns this CA as the issuer of a certificate.
+    pub fn issuer(&self) -> anyhow::Result<Issuer<'static, KeyPair>> {
+        let key = KeyPair::from_pem(&self.0.key_pem).context("reading the CA key")?;
+        Issuer::from_ca_cert_pem(&self.0.cert_pem, key).context("reading the CA certificate")
     }
 
     /// Returns the CA's certificate.
     pub fn certificate(&self) -> anyhow::Result<CertificateDer<'static>> {
-        CertificateDer::from_pem_slice(self.cert_pem.as_bytes()).context("reading the CA certificate")
+        CertificateDer::from_pem_slice(self.0.cert_pem.as_bytes()).context("reading the CA certificate")
     }
 
     /// Issues the peer certificate of `node` for the private key `key_pem`. The chain includes the CA,
@@ -99,16 +131,18 @@ impl Ca {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
 
         let key_pem = generate_key()?;
-        Ok(Identity { chain: vec![self.sign(params, &key_pem)?], key: load_key(&key_pem)?, authorities: Vec::new() })
+        let mut chain = vec![self.sign(params, &key_pem)?];
+        for pem in &self.0.cross_certs_pem {
+            chain.push(CertificateDer::from_pem_slice(pem.as_bytes()).context("reading a cross-certificate")?);
+        }
+        Ok(Identity { chain, key: load_key(&key_pem)?, authorities: Vec::new() })
     }
 
     fn sign(&self, mut params: CertificateParams, key_pem: &str) -> anyhow::Result<CertificateDer<'static>> {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
-        let ca_key = KeyPair::from_pem(&self.key_pem).context("reading the CA key")?;
-        let issuer = Issuer::from_ca_cert_pem(&self.cert_pem, ca_key).context("reading the CA certificate")?;
         let key = KeyPair::from_pem(key_pem).context("reading the certificate's key")?;
-        Ok(params.signed_by(&key, &issuer).context("signing a certificate")?.der().clone())
+        Ok(params.signed_by(&key, &self.issuer()?).context("signing a certificate")?.der().clone())
     }
 }
 
@@ -169,7 +203,13 @@ mod tests {
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().expect("built");
         let at = UnixTime::since_unix_epoch(Duration::from_secs(UnixTime::now().as_secs()) + after);
         verifier
-            .verify_server_cert(&identity.chain[0], &[], &ServerName::try_from(name).expect("a name"), &[], at)
+            .verify_server_cert(
+                &identity.chain[0],
+                &identity.chain[1..],
+                &ServerName::try_from(name).expect("a name"),
+                &[],
+                at,
+            )
             .is_ok()
     }
 
@@ -182,6 +222,19 @@ mod tests {
         assert_eq!(node_of_certificate(&peer.chain[0]), Some(NodeId(3)));
         assert_eq!(key_fingerprint(&peer.chain[0]).map(hex::encode), fingerprint(&key).ok());
         assert!(is_valid(&ca, &peer, "node-3.nethical", DAY * 3_000) && !is_valid(&ca, &peer, "localhost", DAY));
+    }
+
+    #[test]
+    fn clients_of_previous_cas_accept_a_new_ca_and_its_clients_reject_the_previous_ones() {
+        let mut cas = vec![Ca::generate().expect("an authority")];
+        for turn in 0..CROSS_CERTS_MAX {
+            cas.push(Ca(Ca::successor(&cas[turn].0).expect("a successor")));
+        }
+        let issued_by = |ca: &Ca| ca.server_identity(&[], DAY * 90).expect("issued");
+        let newest = &cas[CROSS_CERTS_MAX];
+
+        assert!(cas.iter().all(|trusted| is_valid(trusted, &issued_by(newest), "localhost", DAY)));
+        assert!(cas[..CROSS_CERTS_MAX].iter().all(|stolen| !is_valid(newest, &issued_by(stolen), "localhost", DAY)));
     }
 
     #[test]

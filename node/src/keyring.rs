@@ -1,11 +1,11 @@
 //! The encrypted keyring file, which stores a node's secret keys.
 //!
-//! A node reads the file at startup. It rewrites the file to store the cluster id, and to add or
-//! remove a cosigning seed. The seed is the private key with which the node signs audit
+//! A node reads the file at startup. It rewrites the file to store the cluster id and new keys,
+//! and to add or remove a cosigning seed. The seed is the private key with which the node signs audit
 //! checkpoints.
 //!
 //! A rewrite must never lose the file, because no record can be decrypted without the cluster's
-//! key-encryption key, which the file contains. A rewrite must also leave no readable copy of
+//! master key, which the file contains. A rewrite must also leave no readable copy of
 //! removed keys, so the previous file is overwritten with zeros before it is deleted. Copies of the
 //! file in backups are not affected.
 #![allow(clippy::disallowed_methods, reason = "the keyring is not part of the node's data directory")]
@@ -22,6 +22,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use nethical_audit::keys::keyring::parse_kek;
+use nethical_audit::keys::shared::SharedKeys;
 use nethical_audit::keys::{KEY_BYTES, Keyring};
 use nethical_cli::files::{read_text, replace_durably};
 use nethical_env::KeyringFile;
@@ -161,6 +162,15 @@ impl KeyringFile for EncryptedKeyringFile {
         self.rewrite_async(move |keyring| keyring.cosigning_seed = seed)
     }
 
+    fn set_shared_keys(&self, encoded: Vec<u8>) -> BoxFuture<'static, io::Result<()>> {
+        let file = self.clone();
+        async move {
+            let shared = SharedKeys::from_bytes(&encoded)?;
+            file.rewrite_async(move |keyring| keyring.shared = shared).await
+        }
+        .boxed()
+    }
+
     fn set_cluster_id(&self, cluster_id: [u8; 32]) -> BoxFuture<'static, io::Result<()>> {
         self.rewrite_async(move |keyring| keyring.cluster_id = Some(cluster_id))
     }
@@ -173,7 +183,7 @@ mod tests {
     const KEK: [u8; 32] = [7; 32];
 
     fn keyring() -> Keyring {
-        Keyring { ring_keys: [(1, [1; 32])].into(), cosigning_seed: Some([3; 32]), ..Keyring::default() }
+        Keyring { first_key: [1; 32], cosigning_seed: Some([3; 32]), ..Keyring::default() }
     }
 
     fn placed(dir: &Path) -> EncryptedKeyringFile {

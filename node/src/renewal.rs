@@ -1,7 +1,8 @@
 //! Renews the listeners' certificates without a restart, and warns before a certificate expires that
 //! the node cannot renew.
 //!
-//! The node reissues its server certificate after a third of its lifetime. It reloads the files
+//! The node reissues its server certificate after a third of its lifetime, and when the cluster gets a
+//! new certificate authority (CA). It reloads the files
 //! `tls.http_cert`, `tls.http_key` and `tls.client_ca` when they change. If those files are
 //! inconsistent, for example a new certificate with the old key, it keeps their previous contents.
 //! Only new connections use a new certificate. Existing connections stay open.
@@ -14,11 +15,14 @@ use metrics::gauge;
 use quinn::Endpoint;
 use tokio::sync::watch;
 
+use nethical_audit::keys::Keyring;
 use nethical_cli::connect::certificates::load_certificates;
 use nethical_cli::files::read_text;
+use nethical_os::quic::QuicPeerTransport;
 
 use crate::certs::{Ca, Identity, expiry_s, load_key};
 use crate::config::NodeConfig;
+use crate::files::replace;
 use crate::host;
 use crate::server::{listen, quic, tls};
 use crate::telemetry::metrics::SECONDS_LEFT;
@@ -59,14 +63,15 @@ pub struct ListenerTls {
     pub quic: quinn::ServerConfig,
     /// Configuration of the HTTP listener, for use if TLS is enabled.
     pub http: Arc<rustls::ServerConfig>,
+    ca: Ca,
     files: Files,
     issued_at: SystemTime,
 }
 
 impl ListenerTls {
     /// Issues a server certificate, and reads the certificate files that `config` refers to.
-    pub fn new(config: &NodeConfig, ca: &Ca) -> anyhow::Result<Self> {
-        Self::with_files(config, ca, Files::read(config)?)
+    pub fn new(config: &NodeConfig, ca: Ca) -> anyhow::Result<Self> {
+        Self::with_files(config, &ca, Files::read(config)?)
     }
 
     fn with_files(config: &NodeConfig, ca: &Ca, files: Files) -> anyhow::Result<Self> {
@@ -81,7 +86,7 @@ impl ListenerTls {
             identity.key = load_key(key)?;
         }
         let http = Arc::new(tls::configured(&identity, &listen::PROTOCOLS)?);
-        Ok(Self { quic, http, files, issued_at: SystemTime::now() })
+        Ok(Self { quic, http, ca: ca.clone(), files, issued_at: SystemTime::now() })
     }
 
     /// Returns new configurations if the files have changed and are usable.
@@ -99,7 +104,7 @@ impl ListenerTls {
     /// case that the clock was set back, after which the certificate may not be valid yet.
     fn reissued(&self, config: &NodeConfig, ca: &Ca) -> anyhow::Result<Option<Self>> {
         let is_fresh = self.issued_at.elapsed().is_ok_and(|age| age.as_secs() < config.certificate_lifetime_s / 3);
-        if is_fresh { Ok(None) } else { Self::with_files(config, ca, self.files.clone()).map(Some) }
+        if is_fresh && *ca == self.ca { Ok(None) } else { Self::with_files(config, ca, self.files.clone()).map(Some) }
     }
 }
 
@@ -119,13 +124,23 @@ pub struct TlsEndpoints {
 }
 
 /// Renews the listeners' certificates until the node stops.
-pub async fn run(config: NodeConfig, ca: Ca, mut current: ListenerTls, endpoints: TlsEndpoints) {
-    let ca_expiry_s = ca.certificate().ok().and_then(|certificate| expiry_s(&[certificate]));
+pub async fn run(
+    config: NodeConfig,
+    mut keyring: watch::Receiver<Arc<Keyring>>,
+    mut current: ListenerTls,
+    endpoints: TlsEndpoints,
+) {
+    // The first CA expires first.
+    let first_ca = Ca::of_peers(&keyring.borrow());
+    let ca_expiry_s = first_ca.certificate().ok().and_then(|certificate| expiry_s(&[certificate]));
     let mut warned_day = None;
     loop {
         report_expiry([("ca", ca_expiry_s), ("http", current.files.http_expiry_s())], &mut warned_day);
-        tokio::time::sleep(POLL_INTERVAL).await;
+        if let Ok(Err(_)) = tokio::time::timeout(POLL_INTERVAL, keyring.changed()).await {
+            return;
+        }
 
+        let ca = Ca::current(&keyring.borrow_and_update());
         for renew in [ListenerTls::reloaded, ListenerTls::reissued] {
             match renew(&current, &config, &ca) {
                 Ok(None) => {}
@@ -139,6 +154,39 @@ pub async fn run(config: NodeConfig, ca: Ca, mut current: ListenerTls, endpoints
             }
         }
     }
+}
+
+/// Presents the current CA to joining nodes, and keeps the node's `ca.pem` up to date. Runs until the
+/// node stops.
+pub async fn follow_ca(
+    config: NodeConfig,
+    mut keyring: watch::Receiver<Arc<Keyring>>,
+    transport: Arc<QuicPeerTransport>,
+) {
+    let mut presented = Ca::of_peers(&keyring.borrow());
+    loop {
+        let latest = keyring.borrow_and_update().clone();
+        let ca = Ca::current(&latest);
+        if ca != presented {
+            if let Err(error) = present_ca(&config, &ca, &latest.node_key_pem, &transport) {
+                tracing::error!("cannot switch to the cluster's new CA: {error:#}");
+            }
+            presented = ca;
+        }
+        if keyring.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+fn present_ca(config: &NodeConfig, ca: &Ca, node_key_pem: &str, transport: &QuicPeerTransport) -> anyhow::Result<()> {
+    transport.set_join_chain(ca.peer_identity(config.node, node_key_pem)?.chain);
+    for path in [config.data_dir.join("ca.pem"), config.keyring_path.with_file_name("ca.pem")] {
+        if path.exists() {
+            replace(&path, ca.0.cert_pem.as_bytes())?;
+        }
+    }
+    Ok(())
 }
 
 /// Updates the expiry metric of each certificate, and logs at most one warning per day.

@@ -44,7 +44,7 @@ use crate::config::{NodeConfig, PeerConfig, admin_token};
 use crate::files::random;
 use crate::keyring::EncryptedKeyringFile;
 use crate::output::{Exit, stop};
-use crate::renewal::ListenerTls;
+use crate::renewal::{self, ListenerTls};
 use crate::supervisor::tunnel::Tunnels;
 use crate::supervisor::{TaskSupervisor, remote};
 use crate::{backup, drain, telemetry};
@@ -176,10 +176,9 @@ async fn serve_in(
         bind_tcp(config.http_listen).with_context(|| format!("binding the HTTP listener to {}", config.http_listen))?;
     let (keyring, file) = keyring(config)?;
     bootstrap::check_cluster(&disk, &keyring).await.map_err(refused)?;
-    let ca = Ca::of(&keyring);
-    let listener_tls = ListenerTls::new(config, &ca)?;
+    let ca = Ca::of_peers(&keyring);
+    let listener_tls = ListenerTls::new(config, Ca::current(&keyring))?;
     options.key_fingerprint = certs::fingerprint(&keyring.node_key_pem)?;
-    options.ca_fingerprint = certs::fingerprint(&ca.key_pem)?;
 
     let known = topology::load(&disk).await.context("reading the list of cluster members from the data directory")?;
     let peer_identity = || ca.peer_identity(config.node, &keyring.node_key_pem);
@@ -201,13 +200,13 @@ async fn serve_in(
         replication",
     )?;
     scope.spawn(follow_keys(transport.clone(), handles.topology.subscribe()));
+    scope.spawn(renewal::follow_ca(config.clone(), handles.keyring.subscribe(), transport.clone()));
     transport.serve_joins(join::handler(&handles.membership, shared));
     handles.machine.record_certificate_expiry(certs::expiry_s(&[ca.certificate()?]).unwrap_or(0));
 
     let (stopping, stop) = watch::channel(false);
     let bans = listeners::bans(config, &handles);
-    let certificates = listeners::Certificates { ca, tls: listener_tls };
-    let listeners = listeners::open(config, scope, listener, &handles, stop, &bans, certificates).await?;
+    let listeners = listeners::open(config, scope, listener, &handles, stop, &bans, listener_tls).await?;
     scope.spawn(maintenance::watch_disk_space(ballast, handles.machine.clone(), config.node));
     scope.spawn(ledger_metrics::update(handles.stats.clone()));
     scope.spawn(maintenance::update_metrics(
@@ -389,9 +388,8 @@ fn options(config: &NodeConfig) -> Options {
     Options {
         cluster: config.cluster.clone(),
         node: config.node,
-        // These are set once the keyring has been opened.
+        // This is set once the keyring has been opened.
         key_fingerprint: String::new(),
-        ca_fingerprint: String::new(),
         release: crate::release(),
         pid: std::process::id(),
         nodes,

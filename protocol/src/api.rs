@@ -22,6 +22,7 @@ mod home;
 mod key;
 mod legal_hold;
 mod limit;
+mod master_key;
 mod member;
 pub mod openapi;
 mod policy;
@@ -52,6 +53,7 @@ pub use home::*;
 pub use key::*;
 pub use legal_hold::*;
 pub use limit::*;
+pub use master_key::*;
 pub use member::*;
 pub use operation::*;
 pub use policy::*;
@@ -94,5 +96,6 @@ pub fn visit_operations(visitor: &mut impl Visitor) {
     group::visit(visitor);
     backup::visit(visitor);
     upgrade::visit(visitor);
+    master_key::visit(visitor);
     status::visit(visitor);
 }

@@ -7,6 +7,8 @@
 /// must detect every bug.
 pub const PLANTED: &[(&str, &str)] = &[
     ("rule-ignores-cluster-version", "An upgraded node applies its new rule before the upgrade is finalized."),
+    ("keys-sent-to-any-node", "A home's backup key is sent to a node outside of the home's residency."),
+    ("key-record-not-backed-up", "A new key encrypts the backup, but is not stored there for the recovery key."),
     ("no-dedupe", "A duplicate request is not detected and is executed again."),
     ("wal-not-synced-at-startup", "WAL recovery reads data from the page cache that a failed sync never made durable."),
     ("core-restarted-on-unsynced-log", "A stopped Raft core is restarted before its log entries are durable."),
@@ -421,6 +423,7 @@ pub const SOMETIMES: &[&str] = &[
     "an upgrade was finalized",
     "no snapshot or backup needed the previous cluster version",
     "the checksums of all replicas were compared",
+    "the master key and the backup keys were rotated",
     "an idle actor was passivated",
     "an offloaded audit segment was copied as a stub",
     "an offloaded audit segment was fetched to remove expired bodies",

@@ -440,6 +440,8 @@ pub enum AdminOpKind {
     },
     /// Finalize an upgrade, and retry for a while if the cluster refuses.
     Finalize,
+    /// Rotate the master key and the backup keys, and retry for a while if the cluster refuses.
+    RotateMasterKey,
 }
 
 impl AdminOpKind {
@@ -595,6 +597,7 @@ impl WorkSpec {
                 | AdminOpKind::Key { .. }
                 | AdminOpKind::Join
                 | AdminOpKind::Finalize
+                | AdminOpKind::RotateMasterKey
                 | AdminOpKind::Leave { .. }
                 | AdminOpKind::Forget { .. }
                 | AdminOpKind::Waver { .. }

@@ -40,6 +40,8 @@ pub const ALL: &[Regression] = &[
     regression("forward-outside-residency", "residency-is-enforced", "residency:"),
     regression("query-outside-residency", "residency-is-enforced", "residency:"),
     regression("rule-ignores-cluster-version", "one-node-is-upgraded", "checksum:"),
+    regression("keys-sent-to-any-node", "master-key-rotation", "residency:"),
+    regression("key-record-not-backed-up", "master-key-rotation", "restore:"),
     regression("zones-ignored", "zone-outage", "placement:"),
     regression("revocation-counts-partitions", "quarantine-during-isolation", "callers:"),
     regression("pre-election-control-contact-used", "hold-on-partition-without-quorum", "hold:"),

@@ -28,6 +28,7 @@ mod homes;
 mod keys;
 mod lease;
 mod load;
+mod master_key;
 mod members;
 mod network;
 mod permanent;
@@ -243,6 +244,7 @@ pub fn all() -> &'static [Scenario] {
             homes::SCENARIOS,
             disaster::SCENARIOS,
             upgrade::SCENARIOS,
+            master_key::SCENARIOS,
         ];
         themes.concat()
     });

@@ -19,6 +19,7 @@ use rand::Rng;
 use rand_chacha::ChaCha12Rng;
 
 use nethical_audit::keys::Keyring;
+use nethical_cluster::cluster_keys;
 use nethical_cluster::rules::compiled::Prepared;
 use nethical_cluster::service::ClusterService;
 use nethical_cluster::start;
@@ -181,7 +182,7 @@ impl Fleet {
             machines.insert(
                 node,
                 Machine {
-                    keyring: SimKeyring::new(seed, clock.clone()),
+                    keyring: SimKeyring::new(seed, Default::default(), clock.clone()),
                     clock,
                     disk,
                     own_disk: None,
@@ -439,7 +440,11 @@ impl Fleet {
                 on_fatal,
             ));
             match starting.await {
-                Ok(Ok(handles)) => fleet.put(node, RunningNode { scope, service: handles.service(|_| ()), handles }),
+                Ok(Ok(handles)) => {
+                    let keep_ca = |ca: &_| Ok(Clone::clone(ca));
+                    let service = handles.service(|all| cluster_keys::register(&handles.cluster_keys, all, keep_ca));
+                    fleet.put(node, RunningNode { scope, service, handles });
+                }
                 Ok(Err(fault)) => fleet.on_node_exit(node, &scope, &format!("it failed to start: {fault}")),
                 Err(_) => fleet.on_node_exit(node, &scope, "it exited during startup"),
             }

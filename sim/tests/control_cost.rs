@@ -96,7 +96,7 @@ impl Cluster {
 
 /// Returns the allocations and allocated bytes for creating a batch of items after `existing` items.
 fn cost(create: Create, tenants: usize, existing: usize) -> [usize; 2] {
-    let ring = Keyring { ring_keys: [(1, RING_KEY)].into(), ..Keyring::default() };
+    let ring = Keyring { first_key: RING_KEY, ..Keyring::default() };
     let mut cluster = Cluster { ring, ..Cluster::default() };
     (0..tenants).map(tenant).chain((0..existing).map(create)).for_each(|change| cluster.commit(change));
     cluster.compact();

@@ -317,6 +317,9 @@ pub trait KeyringFile: Send + Sync {
     /// Rewrites the file with the node's cluster id, with the same crash safety as
     /// [`KeyringFile::set_cosigning_seed`].
     fn set_cluster_id(&self, cluster_id: [u8; 32]) -> BoxFuture<'static, io::Result<()>>;
+    /// Rewrites the file with the keys that the cluster has generated, with the same crash safety as
+    /// [`KeyringFile::set_cosigning_seed`]. `encoded` is the output of `SharedKeys::to_bytes`.
+    fn set_shared_keys(&self, encoded: Vec<u8>) -> BoxFuture<'static, io::Result<()>>;
 }
 
 /// Runs work that would block an async worker thread for too long, such as compressing tens of

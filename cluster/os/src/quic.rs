@@ -127,6 +127,7 @@ pub enum QuicError {
 /// [`QuicPeerTransport::bind`], and are cancelled when that scope is killed.
 pub struct QuicPeerTransport {
     local: Arc<LocalEndpoint>,
+    certificates: Arc<tls::ServerCertificates>,
     bounds: QueueBounds,
     peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     service: OnceLock<Arc<dyn Service>>,
@@ -139,7 +140,7 @@ impl QuicPeerTransport {
         let QuicOptions { node, keyring_id, stack, peers, certificate_chain, key, ca, queue } = options;
         check_name(node, &certificate_chain)?;
         let secret = transport::reset_secret(&key);
-        let (server, client) = tls::configs(&clock, stack.provider, certificate_chain, key, ca)?;
+        let (server, client, certificates) = tls::configs(&clock, stack.provider, certificate_chain, key, ca)?;
         let (endpoint, client) =
             transport::endpoint(&scope, stack.socket, &secret, server, client).map_err(QuicError::Socket)?;
         let local = Arc::new(LocalEndpoint {
@@ -158,7 +159,8 @@ impl QuicPeerTransport {
             duplicate: watch::Sender::default(),
             foreign: watch::Sender::default(),
         });
-        let transport = Arc::new(Self { local, bounds: queue, peers: RwLock::default(), service: OnceLock::new() });
+        let transport =
+            Arc::new(Self { local, certificates, bounds: queue, peers: RwLock::default(), service: OnceLock::new() });
         transport.set_members(&peers);
         Ok(transport)
     }
@@ -169,6 +171,11 @@ impl QuicPeerTransport {
     pub fn pin_key(&self, node: NodeId, fingerprint: [u8; 32]) {
         self.local.pinned_keys.write().insert(node, fingerprint);
         self.local.close_impostors(node);
+    }
+
+    /// Replaces the certificate chain that joining nodes see. It must certify this node's private key.
+    pub fn set_join_chain(&self, chain: Vec<CertificateDer<'static>>) {
+        self.certificates.set_join_chain(chain);
     }
 
     /// Starts answering the requests of new nodes (see [`request_join`]). Later calls are ignored.

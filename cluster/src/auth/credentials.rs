@@ -213,7 +213,7 @@ fn fresh(auth: &Auth, role: Role) -> (String, String) {
     let (id, secret) = random_id_and_secret(auth);
     let key = match role {
         Role::Root => format!("{ADMIN_TOKEN_PREFIX}{id}_{secret}"),
-        Role::Join => format!("{JOIN_TOKEN_PREFIX}{id}_{secret}_{}", auth.rules.options.ca_fingerprint),
+        Role::Join => format!("{JOIN_TOKEN_PREFIX}{id}_{secret}_{}", auth.rules.keyring.now().ca().fingerprint),
         _ => format!("{KEY_PREFIX}{id}_{secret}"),
     };
     (id, key)

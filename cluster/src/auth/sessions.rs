@@ -117,7 +117,7 @@ pub(super) fn check(auth: &Auth, view: &ControlView, id: &str) -> Result<Arc<Ses
 }
 
 /// Fails if `caller` uses a session that is too old to create credentials.
-pub(super) fn check_recent_login(auth: &Auth, caller: &Caller) -> Result<(), Problem> {
+pub(crate) fn check_recent_login(auth: &Auth, caller: &Caller) -> Result<(), Problem> {
     let Some(id) = &caller.session else { return Ok(()) };
     if check(auth, &auth.rules.view(), id)?.age_s(auth.env.clock.wall_ns()) <= RECENT_LOGIN_S {
         return Ok(());

@@ -234,7 +234,7 @@ mod tests {
     const NOW_NS: u64 = 1_000_000_000;
 
     fn keyring() -> Keyring {
-        Keyring { ring_keys: [(1, [7; 32])].into(), ..Keyring::default() }
+        Keyring { first_key: [7; 32], ..Keyring::default() }
     }
 
     fn view(state: &ControlState) -> ControlView {

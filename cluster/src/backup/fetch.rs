@@ -98,7 +98,7 @@ pub(super) async fn segments(backups: &Backups, store: &Arc<AuditStore>) -> Back
                 }
                 false => other("the audit log file from the backup could not be installed on this node"),
             },
-            Err(error @ BackupError::Unavailable(_)) => return Err(error),
+            Err(error) if error.is_transient() => return Err(error),
             Err(error) => error,
         };
         tracing::warn!(partition = %group, first, %why, "failed to fetch an audit segment from the backup");

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::Serialize;
 
-use nethical_audit::keys::Keyring;
+use nethical_audit::keys::recovery::RecoveryKey;
+use nethical_audit::keys::shared::KeyRecord;
 use nethical_audit_store::AuditStore;
 use nethical_env::{BlockingPool, Clock, Disk, Scope};
 use nethical_ledger::command::{CommandV1, EntryV1, HeaderV1};
@@ -31,6 +32,7 @@ use crate::control::sync::facts_after;
 use crate::decide::ring_keys::KekStore;
 use crate::rules::ControlMachine;
 use crate::rules::view::ControlView;
+use crate::runtime::live_keyring::LiveKeyring;
 use crate::runtime::{bootstrap, identity, topology};
 
 /// Maximum number of replay attempts per Raft group. A replay has to be repeated if a running
@@ -41,8 +43,10 @@ const ATTEMPTS: usize = 4;
 pub struct Offline {
     /// The backup to work on.
     pub repository: Repository,
-    /// The cluster's keyring.
-    pub keyring: Keyring,
+    /// The keyring that `repository` uses. It gains the keys that are recovered from the backup.
+    pub keyring: Arc<LiveKeyring>,
+    /// Opens the keys that the cluster generated after the keyring was copied.
+    pub recovery_key: Option<RecoveryKey>,
     /// The cluster versions that this binary supports.
     pub supported: VersionRange,
     /// The source of time.
@@ -162,7 +166,15 @@ impl Offline {
 
         let Repository { cluster, location, .. } = &self.repository;
         let none = || refused(format!("{} has no backup of a cluster named {cluster:?}", location.url));
-        self.repository.catalog().await?.ok_or_else(none)
+        let catalog = self.repository.catalog().await?.ok_or_else(none)?;
+        self.recover_keys(&self.repository.key_records().await?);
+        Ok(catalog)
+    }
+
+    fn recover_keys<'a>(&self, records: impl IntoIterator<Item = &'a KeyRecord>) {
+        for record in records {
+            self.keyring.change_in_memory(|shared| shared.recover(record, self.recovery_key.as_ref()));
+        }
     }
 
     /// Replays a Raft group's newest backup, and checks that the resulting state matches the
@@ -220,7 +232,7 @@ impl Offline {
         let cluster = &self.repository.cluster;
         let group = backup.group;
         for version in [head.base.summary.version, head.summary.version] {
-            self.supported.check(version).map_err(refused)?;
+            self.supported.check(version).map_err(BackupError::Unsupported)?;
         }
         let (manifest, seed, snapshot) = read_base(backup, &head.base).await?;
         let store = AuditStore::restore(self.disk.clone(), cluster, LogId { group, era }, &seed, &*self.clock).await?;
@@ -242,6 +254,10 @@ impl Offline {
                 "replaying the backed-up Raft log does not produce the state that the leader recorded",
             ));
         }
+        // The control state may already use a key with which no object has been written yet.
+        if let StateMachine::Control(machine) = &source.machine {
+            self.recover_keys(machine.lock().state.key_records());
+        }
         Ok(Replayed { source, head, manifest })
     }
 
@@ -261,7 +277,7 @@ impl Offline {
     /// Builds the full view of the control state, including all names. This decrypts the key of
     /// every tenant.
     pub(super) fn view_of(&self, machine: &ControlMachine) -> BackupResult<ControlView> {
-        carry::view_of(&machine.state, &self.keyring)
+        carry::view_of(&machine.state, &self.keyring.now())
     }
 
     /// Verifies the backup without modifying it. This replays every group as a restore would, and
@@ -302,6 +318,7 @@ impl Offline {
                 verified => reports.push(report(group, verified)),
             }
         }
+        self.repository.check_key_records().await?;
         Ok(reports)
     }
 
@@ -334,6 +351,7 @@ impl Offline {
             Some(_) => {}
             None => drop(self.repository.put_catalog(&record, self.clock.wall_ns()).await?),
         }
+        self.recover_keys(&self.repository.key_records().await?);
         let options = WalOptions::new(Arc::new(|_| {}), self.clock.clone());
         let opened = Wal::open(self.disk.clone(), self.scope.clone(), options).await;
         let (wal, mut recovered) = opened.map_err(|error| refused(error.to_string()))?;
@@ -345,7 +363,7 @@ impl Offline {
         // Also look for replicas in the node's identity file. A replica whose Raft log is missing
         // was not found above, but may still have a snapshot. Ignore errors, so that a corrupt
         // identity file does not prevent the other replicas from being saved.
-        let identity = identity::Identity::load(&self.disk, node, &self.keyring).await;
+        let identity = identity::Identity::load(&self.disk, node, &self.keyring.now()).await;
         for group in identity.iter().flat_map(identity::Identity::live_groups) {
             if !recovered.groups.contains_key(&group) {
                 salvaged.entry(group).or_default();
@@ -361,7 +379,7 @@ impl Offline {
             cluster_id: record.cluster_id,
             era: Era::of(&record),
             topology: topology::load(&*self.disk).await?.unwrap_or(record.topology),
-            ring_keys: KekStore::open(self.disk.clone(), self.scope.clone(), &self.keyring, node).await?,
+            ring_keys: KekStore::open(self.disk.clone(), self.scope.clone(), &self.keyring.now(), node).await?,
             wal,
             recovered,
             salvaged,

@@ -123,7 +123,7 @@ impl SegmentSource for Reader {
 
     fn file(&self, first: u64) -> BoxFuture<'_, io::Result<Bytes>> {
         let failure = |error| match error {
-            BackupError::Unavailable(_) => io::Error::new(AWAY, error),
+            BackupError::Unavailable(_) | BackupError::KeyMissing { .. } => io::Error::new(AWAY, error),
             _ => io::Error::other(error),
         };
         async move { self.read(first).await.map_err(failure) }.boxed()
@@ -256,7 +256,7 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
             Ok(Placed::Offloaded) => memory.swept.note(first, &rule),
             Ok(Placed::Later) => {}
             Ok(Placed::OnDisk) if was_offloaded => drop(memory.recalled.insert(first)),
-            Err(error @ BackupError::Unavailable(_)) => return Err(error),
+            Err(error) if error.is_transient() => return Err(error),
             refused => {
                 if let Err(error) = refused {
                     metrics::counter!(FAILED_TOTAL).increment(1);
@@ -328,6 +328,7 @@ mod tests {
 
     use super::*;
     use crate::backup::repository::HeadId;
+    use crate::runtime::live_keyring::LiveKeyring;
     use crate::runtime::options::BackupLocation;
 
     struct UnreachableStore;
@@ -359,8 +360,10 @@ mod tests {
         let stores = BackupStores { main: Arc::new(UnreachableStore), keys: None, homes: BTreeMap::new() };
         let location =
             BackupLocation { url: String::new(), region: String::new(), keys_url: None, home_urls: Vec::new() };
-        let keyring = Keyring { ring_keys: [(1, [1; 32])].into(), ..Keyring::default() };
-        let backup = Repository::new(stores, location, &keyring, Scope::new([1; 32]), Arc::new(InlinePool)).control();
+        let keyring = Keyring { first_key: [1; 32], ..Keyring::default() };
+        let backup =
+            Repository::new(stores, location, &LiveKeyring::new(keyring), Scope::new([1; 32]), Arc::new(InlinePool))
+                .control();
         let era = Era { number: 1, first_head: HeadId { era: 1, position: (0, 0), serial: 0 } };
         let log = LogId { group: backup.group, era: 1 };
         let store = AuditStore::open(Arc::new(MemoryDisk::new()), "test", log).await.expect("an empty log");

@@ -113,7 +113,7 @@ pub(super) async fn retain(
             }
             match clear_tenant_keys(term, backup, era, &mut pin.head).await {
                 Ok(()) => {}
-                Err(error @ BackupError::Unavailable(_)) => return Err(error),
+                Err(error) if error.is_transient() => return Err(error),
                 Err(error) => {
                     tracing::warn!(%error, "deleting a restore point, because a deleted tenant's key may be in it");
                     continue;
@@ -133,7 +133,7 @@ pub(super) async fn retain(
 async fn clear_tenant_keys(term: &Term<'_>, backup: &GroupBackup, era: Era, head: &mut HeadV1) -> BackupResult<()> {
     let rules = &term.backups.replicas.rules;
     let newest = rules.view();
-    let keyring = rules.keyring.clone();
+    let keyring = rules.keyring.now();
     let snapshot = backup.data.get_blob(&head.base.snapshot).await?;
     let edit = move || carry::erase_tenants(&snapshot, &newest, &keyring);
     let edited = run_blocking(&*term.backups.env.blocking_pool, edit).await;

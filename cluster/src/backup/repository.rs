@@ -13,6 +13,7 @@
 //! CLUSTER/backup/GROUP/segments/ERA-RANDOM-PART  seals of closed audit segments
 //! CLUSTER/backup/GROUP/segments/ERA-RANDOM-FIRST-DIGEST-RANK-BYTES-PART  files of closed audit segments
 //! CLUSTER/backup/keys/GROUP/NUMBER            key-encryption keys, in the key store
+//! CLUSTER/backup/recovery/KEY                 the keys up to KEY, encrypted for the recovery key
 //! CLUSTER/backup/owner                        id of the cluster that may modify the store, in every store
 //! CLUSTER/backup/heartbeat                    time of the last backup round, in a separate key store
 //! CLUSTER/backup/verified                     time of the last verification
@@ -21,19 +22,20 @@
 //! A head is written after all objects that it references. Each head has a new name, and the head
 //! whose name sorts last is the current one. The object stores therefore do not need conditional
 //! writes, and a deposed leader cannot overwrite anything. Every object is encrypted with
-//! AES-256-GCM under a key derived from the keyring, with the object's name as associated data.
+//! AES-256-GCM, with the object's name as associated data. [`encryption`] selects the key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use nethical_audit::keys::KEY_BYTES;
 use nethical_audit::keys::ring_keys::KeyEncryptionKey;
-use nethical_audit::keys::{KEY_BYTES, Keyring, TenantKeys, decrypt_secret, encrypt_secret};
+use nethical_audit::keys::shared::{KeyRecord, MASTER};
 use nethical_audit::segment::SegmentSeal;
 use nethical_audit::tree::Hash;
 use nethical_audit_store::host::Pair;
-use nethical_env::{BackupStores, BlockingPool, Env, Fault, ObjectError, ObjectStorage, Scope, run_blocking};
+use nethical_env::{BackupStores, BlockingPool, Env, Fault, ObjectError, ObjectStorage, Scope};
 use nethical_protocol::ids::{ControlRevision, GroupId};
 use nethical_protocol::probe;
 use nethical_protocol::topology::Topology;
@@ -41,20 +43,20 @@ use nethical_protocol::version::ClusterVersion;
 use nethical_raft::group::RESTORED_POSITION;
 
 use crate::runtime::bootstrap::BootstrapRecordV1;
-use crate::runtime::message::{Message, message};
+use crate::runtime::live_keyring::LiveKeyring;
+use crate::runtime::message::{Message, encoded, message};
 use crate::runtime::options::{BackupLocation, Options};
 
+pub mod encryption;
 pub mod stores;
+
+use encryption::{BackupKeys, KeyChoice};
 
 /// Maximum size of one part of a blob, in bytes. Larger blobs are split, so that each request
 /// completes within the object store's timeout.
 const PART_BYTES: usize = 8 * 1024 * 1024;
 /// Maximum size of any object, in bytes.
 const OBJECT_BYTES_MAX: u64 = 2 * PART_BYTES as u64;
-/// Purpose string for deriving the key that encrypts the objects.
-const PURPOSE: &[u8] = b"nethical backup 1";
-/// Version of the object format. It is the first field of every object.
-const VERSION: u32 = 1;
 /// Directory of a group's pins.
 pub const PINS: &str = "pins";
 
@@ -70,16 +72,36 @@ pub enum BackupError {
     /// An object could not be decrypted.
     #[error("cannot decrypt the object {0}: it was modified, or was written with another cluster's keys")]
     Unreadable(String),
+    /// An object is encrypted with a key that is not available here.
+    #[error(
+        "cannot decrypt {object}: key {id:08x} is not in this keyring. A command that runs without the cluster \
+         needs the current recovery key"
+    )]
+    KeyMissing {
+        /// Name of the object.
+        object: String,
+        /// Id of the key.
+        id: u32,
+    },
+    /// This release does not support the cluster version of the backup.
+    #[error("{0}")]
+    Unsupported(String),
     /// Any other failure, with a human-readable message.
     #[error("{0}")]
     Other(String),
 }
 
 impl BackupError {
+    /// Returns `true` if the error does not indicate that the backup is damaged. A later attempt may
+    /// reach the store, have the key or use another release, so nothing may be discarded.
+    pub(super) fn is_transient(&self) -> bool {
+        matches!(self, Self::Unavailable(_) | Self::KeyMissing { .. } | Self::Unsupported(_))
+    }
+
     /// Replaces the message of an error about the backup's contents. An outage is returned as it is,
     /// because advice for a damaged backup, such as discarding data, does not apply to it.
     pub(super) fn explain(self, message: impl FnOnce(&Self) -> String) -> Self {
-        if matches!(self, Self::Unavailable(_)) { self } else { Self::Other(message(&self)) }
+        if self.is_transient() { self } else { Self::Other(message(&self)) }
     }
 }
 
@@ -94,6 +116,8 @@ impl From<std::io::Error> for BackupError {
         Self::Other(error.to_string())
     }
 }
+
+encoded!(KeyRecord);
 
 /// Result of an operation on a backup.
 pub type BackupResult<T> = Result<T, BackupError>;
@@ -332,38 +356,20 @@ impl Era {
 pub struct Directory {
     objects: Arc<dyn ObjectStorage>,
     path: String,
-    key: [u8; KEY_BYTES],
+    keys: Arc<BackupKeys>,
+    key_choice: KeyChoice,
     scope: Scope,
     pool: Arc<dyn BlockingPool>,
 }
 
 impl Directory {
-    fn below(&self, objects: &Arc<dyn ObjectStorage>, name: &str) -> Self {
-        Self { objects: objects.clone(), path: self.path_of(name), ..self.clone() }
+    fn below(&self, objects: &Arc<dyn ObjectStorage>, name: &str, home: &str) -> Self {
+        let key_choice = KeyChoice::ActiveKeyOf(home.to_owned());
+        Self { objects: objects.clone(), path: self.path_of(name), key_choice, ..self.clone() }
     }
 
     fn path_of(&self, name: &str) -> String {
         format!("{}/{name}", self.path)
-    }
-
-    async fn put_bytes(&self, name: &str, bytes: Bytes) -> BackupResult<()> {
-        let path = self.path_of(name);
-        let key = self.key;
-        let mut nonce = [0; 12];
-        self.scope.fill(&mut nonce);
-        let owner = path.clone();
-        let sealed = run_blocking(&*self.pool, move || encrypt_secret(&key, VERSION, nonce, &owner, &bytes)).await;
-        let sealed = sealed.ok_or_else(|| BackupError::Other(format!("failed to encrypt {path}")))?;
-        self.objects.put(&path, sealed.into()).await.map_err(|error| failure(error, &path))
-    }
-
-    async fn get_bytes(&self, name: &str) -> BackupResult<Vec<u8>> {
-        let path = self.path_of(name);
-        let key = self.key;
-        let sealed = self.objects.get(&path, 0..OBJECT_BYTES_MAX).await.map_err(|error| failure(error, &path))?;
-        let owner = path.clone();
-        let opened = run_blocking(&*self.pool, move || decrypt_secret(&key, &owner, &sealed)).await;
-        opened.flatten().ok_or(BackupError::Unreadable(path))
     }
 
     async fn put(&self, name: &str, value: &impl Message) -> BackupResult<()> {
@@ -450,7 +456,7 @@ impl ManifestV1 {
     /// segments that exist only in the backup.
     pub(super) fn unless_lost(read: BackupResult<Self>) -> BackupResult<Option<Self>> {
         match read {
-            Err(outage @ BackupError::Unavailable(_)) => Err(outage),
+            Err(outage) if outage.is_transient() => Err(outage),
             read => Ok(read.ok()),
         }
     }
@@ -501,20 +507,20 @@ impl Repository {
     pub fn new(
         stores: BackupStores,
         location: BackupLocation,
-        keyring: &Keyring,
+        keyring: &Arc<LiveKeyring>,
         scope: Scope,
         pool: Arc<dyn BlockingPool>,
     ) -> Self {
-        let first_key = keyring.ring_keys.values().next().expect("a keyring has a key from its beginning");
-        let key = TenantKeys::new(first_key).derive(PURPOSE, &[]);
-        let path = format!("{}/backup", keyring.cluster);
-        let root = Directory { objects: stores.main.clone(), path, key, scope, pool };
-        Self { cluster: keyring.cluster.clone(), location, stores, root }
+        let cluster = keyring.now().cluster.clone();
+        let path = format!("{cluster}/backup");
+        let keys = Arc::new(BackupKeys::new(keyring.clone(), stores.main.clone(), path.clone()));
+        let root = Directory { objects: stores.main.clone(), path, keys, key_choice: KeyChoice::First, scope, pool };
+        Self { cluster, location, stores, root }
     }
 
     /// Returns the repository that is configured in a node's settings, or `None` if backups are
     /// disabled.
-    pub fn of_node(env: &Env, options: &Options, keyring: &Keyring) -> Option<Self> {
+    pub fn of_node(env: &Env, options: &Options, keyring: &Arc<LiveKeyring>) -> Option<Self> {
         let (stores, location) = env.backup.clone().zip(options.backup.clone())?;
         Some(Self::new(stores, location, keyring, env.scope.clone(), env.blocking_pool.clone()))
     }
@@ -549,7 +555,7 @@ impl Repository {
 
     /// Returns a handle to the control group's backup.
     pub fn control(&self) -> GroupBackup {
-        self.group_in(&self.stores.main, GroupId::CONTROL)
+        self.group_in(&self.stores.main, GroupId::CONTROL, MASTER)
     }
 
     /// Returns a handle to a Raft group's backup. If the group's home (the set of partitions that
@@ -568,10 +574,12 @@ impl Repository {
             ));
         }
 
-        let home = topology.home_of(group).filter(|_| !probe::planted("home-store-ignored"));
-        let Some(home) = home.map(|home| &home.spec) else {
-            return Ok(self.group_in(&self.stores.main, group));
+        let Some(home) = topology.home_of(group).map(|home| &home.spec) else {
+            return Ok(self.group_in(&self.stores.main, group, MASTER));
         };
+        if probe::planted("home-store-ignored") {
+            return Ok(self.group_in(&self.stores.main, group, &home.name));
+        }
         let main = home.allows(&self.location.region).then_some(&self.stores.main);
         let store = self.stores.homes.get(&home.name).or(main).ok_or_else(|| {
             let name = &home.name;
@@ -581,12 +589,12 @@ impl Repository {
                  and backup.home_urls has no store for this home"
             )
         })?;
-        Ok(self.group_in(store, group))
+        Ok(self.group_in(store, group, &home.name))
     }
 
-    fn group_in(&self, store: &Arc<dyn ObjectStorage>, group: GroupId) -> GroupBackup {
-        let data = self.root.below(store, &format!("{:05}", group.0));
-        GroupBackup { group, data, keys: self.root.below(self.stores.keys.as_ref().unwrap_or(store), "keys") }
+    fn group_in(&self, store: &Arc<dyn ObjectStorage>, group: GroupId, home: &str) -> GroupBackup {
+        let data = self.root.below(store, &format!("{:05}", group.0), home);
+        GroupBackup { group, data, keys: self.root.below(self.stores.keys.as_ref().unwrap_or(store), "keys", home) }
     }
 }
 
@@ -763,23 +771,11 @@ mod tests {
         let main: Arc<dyn ObjectStorage> = Arc::new(UnusedStore);
         let store_in_de: Arc<dyn ObjectStorage> = Arc::new(UnusedStore);
         let homes = BTreeMap::from([("de".to_owned(), store_in_de.clone())]);
-        let repository = Repository {
-            cluster: "test".to_owned(),
-            location: BackupLocation {
-                url: String::new(),
-                region: "us".to_owned(),
-                keys_url: None,
-                home_urls: Vec::new(),
-            },
-            stores: BackupStores { main: main.clone(), keys: None, homes },
-            root: Directory {
-                objects: main.clone(),
-                path: "test/backup".to_owned(),
-                key: [0; KEY_BYTES],
-                scope: Scope::new([1; 32]),
-                pool: Arc::new(InlinePool),
-            },
-        };
+        let location =
+            BackupLocation { url: String::new(), region: "us".to_owned(), keys_url: None, home_urls: Vec::new() };
+        let stores = BackupStores { main: main.clone(), keys: None, homes };
+        let keyring = LiveKeyring::new(Default::default());
+        let repository = Repository::new(stores, location, &keyring, Scope::new([1; 32]), Arc::new(InlinePool));
 
         let topology = topology();
         let store_of = |home: &str| {

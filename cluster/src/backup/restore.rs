@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
+use nethical_audit::keys::shared::SharedKeys;
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::backup::Seed;
 use nethical_env::Clock;
@@ -41,6 +42,7 @@ use crate::backup::writer;
 use crate::control::sync::facts_after;
 use crate::decide::apply::PartitionMachine;
 use crate::quota::lease::parent_in;
+use crate::residency::may_have_keys;
 use crate::rules::view::ControlView;
 use crate::runtime::bootstrap::BootstrapRecordV1;
 
@@ -164,9 +166,21 @@ pub struct Restored {
     pub record: BootstrapRecordV1,
     /// The summary of recovered and lost data.
     pub report: RestoreReport,
+    /// The keys that were used for the restore. See [`Restored::keys_for`].
+    keys: SharedKeys,
     target: Target,
     /// The backup that each group was read from, its new state, and its audit segments.
     groups: Vec<(GroupBackup, Source, ManifestV1)>,
+}
+
+impl Restored {
+    /// Returns the generated keys with which a new node in `region` starts.
+    pub fn keys_for(&self, region: &str) -> SharedKeys {
+        let mut allowed = self.keys.only(|home| may_have_keys(&self.record.topology, home, region));
+        // The epochs refer to topologies of the former cluster.
+        allowed.keys.values_mut().for_each(|key| key.epoch = 0);
+        allowed
+    }
 }
 
 type Machines = BTreeMap<GroupId, Arc<Mutex<PartitionMachine>>>;
@@ -308,6 +322,7 @@ impl Offline {
         Ok(Restored {
             record: BootstrapRecordV1 { cluster: self.repository.cluster.clone(), topology, cluster_id },
             report,
+            keys: self.keyring.now().shared.clone(),
             target: target.clone(),
             groups,
         })

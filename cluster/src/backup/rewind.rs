@@ -125,7 +125,7 @@ impl Offline {
     ) -> BackupResult<(Replayed, Option<Fallback>)> {
         let error = match Box::pin(self.replay(backup, catalog, false)).await {
             Ok(replayed) => return Ok((replayed.ok_or_else(|| no_backup(backup))?, None)),
-            Err(error @ BackupError::Unavailable(_)) => return Err(error),
+            Err(error) if error.is_transient() => return Err(error),
             Err(error) => error,
         };
 
@@ -134,8 +134,8 @@ impl Offline {
         for (_, pin) in backup.pins(era).await?.into_iter().rev() {
             if pin.head.summary.rings.iter().all(|ring| stored.contains(ring)) {
                 match self.replay_pinned(backup, catalog, &pin.head).await {
-                    Err(BackupError::Missing(_) | BackupError::Unreadable(_) | BackupError::Other(_)) => {}
-                    Err(outage @ BackupError::Unavailable(_)) => return Err(outage),
+                    Err(outage) if outage.is_transient() => return Err(outage),
+                    Err(_) => {}
                     Ok(replayed) => {
                         let fallback = Fallback {
                             partition: backup.group,

@@ -151,6 +151,7 @@ impl Term<'_> {
             listed_at: Duration::ZERO,
             control_revision: ControlRevision(0),
             rings: None,
+            key: None,
         };
         let Some((head_id, head)) = newest else { return Ok(writer) };
         writer.publish(&head);
@@ -187,6 +188,8 @@ struct Writer<'a> {
     control_revision: ControlRevision,
     /// Ids of the key-encryption keys in the store, or `None` if they are unknown.
     rings: Option<Vec<u64>>,
+    /// Id of the backup key that was active when the last successful round started.
+    key: Option<u32>,
 }
 
 impl Writer<'_> {
@@ -197,6 +200,7 @@ impl Writer<'_> {
         let is_urgent = summary.revision != head.summary.revision || summary.rings != head.summary.rings;
         let is_busy = summary.position != head.summary.position || self.backup.group == GroupId::CONTROL;
         is_urgent
+            || self.key != self.backup.active_key()
             || self.is_damaged
             || since >= if is_busy || self.has_repaired_segment() { INTERVAL } else { IDLE_INTERVAL }
     }
@@ -220,6 +224,7 @@ impl Writer<'_> {
         clearance::check_catalog(self.term).await?;
         let cleared = self.term.backups.replicas.backup.require_backup_checked(self.backup.group);
         cleared.map_err(|problem| BackupError::Other(problem.detail))?;
+        let key = self.await_key().await?;
         self.check_continuity().await?;
         let summary = self.term.source.summary();
         let head = match self.head.as_ref().filter(|(_, head)| self.may_extend(head, &summary, at_ns)) {
@@ -252,10 +257,23 @@ impl Writer<'_> {
         }
         self.has_garbage = false;
         self.written_at = Some(began);
+        self.key = Some(key);
         if self.backup.group == GroupId::CONTROL {
             self.term.repository.put_heartbeat(at_ns).await?;
         }
         Ok(())
+    }
+
+    /// Returns the id of the group's backup key. A new home gets its key shortly after its first leader.
+    async fn await_key(&self) -> BackupResult<u32> {
+        let clock = &self.term.backups.env.clock;
+        let until = clock.now() + INTERVAL;
+        while self.backup.active_key().is_none() && clock.now() < until {
+            clock.sleep(POLL_INTERVAL).await;
+        }
+        let why = "this node does not have the home's backup key yet; a majority of the nodes within the home's \
+            residency must be reachable";
+        self.backup.active_key().ok_or_else(|| BackupError::Other(why.to_owned()))
     }
 
     /// Checks that the stores still contain what the last round left there, because the next head
@@ -278,6 +296,7 @@ impl Writer<'_> {
 
         tracing::error!(partition = %self.backup.group, "the backup has changed in the store; writing a new full backup");
         self.is_damaged = true;
+        self.backup.republish_key();
         self.control_revision = ControlRevision(0);
         self.rings = None;
         self.term.backups.replicas.backup.update(self.backup.group, |progress| progress.rings = None);
@@ -443,6 +462,7 @@ impl Writer<'_> {
             self.is_damaged = true;
         }
         self.listed_at = self.term.backups.env.clock.now();
+        self.backup.republish_key();
         let (kept, past): (Vec<u64>, Vec<u64>) = self.backup.rings().await?.iter().partition(|ring| self.needs(**ring));
         self.term.confirm().await?;
         clearance::check_catalog(self.term).await?;

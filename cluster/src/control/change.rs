@@ -147,7 +147,7 @@ async fn complete(
                 homes::check_choice(&spec, &machine.state, &topology)?;
             }
             homes::complete(&mut spec, &machine.state, &topology, from)?;
-            ControlCommandV1::PutTenant { spec, wrapped_key: fresh_wrapped_key(client)? }
+            ControlCommandV1::PutTenant { spec, wrapped_key: fresh_wrapped_key(client) }
         }
         ChangeRulesV1::PutPolicy(text) => {
             let text = client.validator().validate(Owner::Cluster, &text).await?.into_text();
@@ -252,14 +252,14 @@ pub(crate) fn erasure_of(known: &Tenant, spec: EraseSpec) -> Result<ErasureV1, P
     Ok(ErasureV1 { tenant, subject, is_person, unrelated_holds: Vec::new(), reason, at_ns: 0 })
 }
 
-fn fresh_wrapped_key(client: &ControlClient) -> Result<Vec<u8>, Problem> {
-    let newest = client.keyring.ring_keys.last_key_value();
-    let (id, ring_key) = newest.ok_or_else(|| Problem::new(Code::NotReady, "this node has no key-encryption key"))?;
+fn fresh_wrapped_key(client: &ControlClient) -> Vec<u8> {
+    let keyring = client.keyring.now();
+    let (id, master_key) = keyring.master_key();
     let mut key = [0; 32];
     let mut nonce = [0; 12];
     client.env.scope.fill(&mut key);
     client.env.scope.fill(&mut nonce);
-    Ok(keys::wrap(ring_key, *id, nonce, &key))
+    keys::wrap(master_key, id, nonce, &key)
 }
 
 /// Notifies every node of a new revision, and waits until the change is enforced everywhere. After

@@ -185,10 +185,7 @@ async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
             let taken = client
                 .rules
                 .apply_page(&page)
-                .map_err(|error| {
-                    tracing::error!(%error, "cannot apply an invalid change to the cluster's \
-                    configuration")
-                })
+                .map_err(|error| tracing::warn!(%error, "this node's configuration is out of date; will retry"))
                 .ok()?;
             if taken >= page.latest {
                 client.topology.update_from_control(client.rules.view().topology());

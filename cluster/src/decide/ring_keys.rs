@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 
+use nethical_audit::keys::Keyring;
 use nethical_audit::keys::ring_keys::{self, KEKS_MAX, KekSet, KeyEncryptionKey};
 use nethical_audit::keys::subject::kek_id;
-use nethical_audit::keys::{Keyring, TenantKeys};
 use nethical_env::{Disk, Scope};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::probe;
@@ -70,7 +70,7 @@ impl KekStore {
     /// # Errors
     /// Fails on a disk error, or if the keyring has no key for encrypting the key file.
     pub async fn open(disk: Arc<dyn Disk>, scope: Scope, keyring: &Keyring, node: NodeId) -> io::Result<Self> {
-        let at_rest = at_rest(keyring, node)?;
+        let at_rest = at_rest(keyring, node);
         disk.create_dir(DIR).await?;
         let slots = Slots { disk, scope, kind: ring_keys::KIND, at_rest, dir: DIR, names: SLOTS };
         let whole = read(slots.whole().await?);
@@ -204,7 +204,7 @@ impl KekStore {
     /// # Errors
     /// Fails on a disk error, or if the keyring has no key for decrypting the key file.
     pub async fn remembered(disk: &dyn Disk, keyring: &Keyring, node: NodeId) -> io::Result<Vec<(GroupId, u64)>> {
-        let whole = Slots::read(disk, ring_keys::KIND, &at_rest(keyring, node)?, DIR, SLOTS).await?;
+        let whole = Slots::read(disk, ring_keys::KIND, &at_rest(keyring, node), DIR, SLOTS).await?;
         let keys = read(whole).into_iter().flat_map(|(rings, _)| rings.keys);
         Ok(keys.map(|held| (GroupId(held.group), kek_id(&held.key))).collect())
     }
@@ -224,10 +224,8 @@ impl KekStore {
 }
 
 /// Derives the key that encrypts a node's key file at rest.
-fn at_rest(keyring: &Keyring, node: NodeId) -> io::Result<[u8; 32]> {
-    let ring_key = keyring.ring_keys.last_key_value().map(|(_, key)| key);
-    let ring_key = ring_key.ok_or_else(|| io::Error::other("the keyring has no key-encryption key"))?;
-    Ok(TenantKeys::new(ring_key).derive(AT_REST, &node.0.to_le_bytes()))
+fn at_rest(keyring: &Keyring, node: NodeId) -> [u8; 32] {
+    keyring.local_key(&[AT_REST, &node.0.to_le_bytes()].concat())
 }
 
 /// Decodes the copies of the key file, skips invalid ones, and returns each key set with its

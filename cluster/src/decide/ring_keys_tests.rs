@@ -8,7 +8,7 @@ use super::*;
 const GROUP: GroupId = GroupId(4);
 
 async fn open(disk: &MemoryDisk) -> KekStore {
-    let keyring = Keyring { ring_keys: [(1, [7; 32])].into(), ..Keyring::default() };
+    let keyring = Keyring { first_key: [7; 32], ..Keyring::default() };
     KekStore::open(Arc::new(disk.clone()), Scope::new([5; 32]), &keyring, NodeId(2)).await.expect("it opens")
 }
 

@@ -70,7 +70,7 @@ async fn confirm_record(membership: &Membership) {
 /// The stored id matters if this node later loses its data directory. The node then refuses to
 /// bootstrap a second cluster, or to start with another cluster's data directory.
 async fn store_cluster_id(membership: &Membership) {
-    let (None, Some(&cluster_id)) = (membership.keyring.cluster_id, membership.cluster_id.get()) else { return };
+    let (None, Some(&cluster_id)) = (membership.keyring.now().cluster_id, membership.cluster_id.get()) else { return };
     // Once the keyring contains the cluster id, this node never creates the cluster's initial Raft
     // groups again. Flush its replicas of those groups to disk first. Otherwise, a crash could
     // leave the node with the id but without the replicas.

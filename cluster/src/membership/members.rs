@@ -42,7 +42,7 @@ fn listed(membership: &Membership, moves: Vec<MoveView>) -> MemberList {
             .collect(),
     };
     let cluster_id = membership.cluster_id.get().map(hex::encode).unwrap_or_default();
-    let keyring_id = hex::encode(membership.keyring.id);
+    let keyring_id = hex::encode(membership.keyring.now().id);
     MemberList {
         cluster_id,
         keyring_id,
@@ -83,12 +83,14 @@ pub async fn order(
     if is_new {
         topology.check_space(&ordered, &present, &membership.machine.short()).map_err(invalid)?;
     }
+    let is_leaving = topology.member(node).is_some_and(|member| member.state == MemberState::Leaving);
     match order {
         MemberOperation::Drain if is_new => {
             topology.check_drain(node, &present).map_err(invalid)?;
             placements::check_quorum_without(&membership, node).await?;
         }
-        MemberOperation::Forget if is_new && present.contains(&node) => {
+        // A compromised node may stay reachable without ever handing over its replicas.
+        MemberOperation::Forget if is_new && present.contains(&node) && !is_leaving => {
             return Err(invalid(format!("node {node} is still reachable; use `nethical node leave` instead")));
         }
         MemberOperation::Forget if is_new => placements::check_quorum_without(&membership, node).await?,

@@ -84,7 +84,7 @@ pub async fn put(
         .channels()
         .get(&spec.tenant, &spec.name)
         .ok()
-        .and_then(|old| Target::open(&notifications.keyring, old).ok());
+        .and_then(|old| Target::open(&notifications.keyring.now(), old).ok());
     let mut target = Target { url, from: from.unwrap_or_default(), to, ..old.unwrap_or_default() };
     let mut made = None;
     if let Some(key) = secret.as_deref().map(key_of).transpose()?.filter(|key| *key != target.key) {
@@ -99,7 +99,7 @@ pub async fn put(
         .check(&target.url, target.parcel(kind, &test_event(&notifications, &spec), 0))
         .await
         .map_err(malformed)?;
-    let sealed = target.seal(env, &notifications.keyring, &spec)?;
+    let sealed = target.seal(env, &notifications.keyring.now(), &spec);
     let warnings = warnings(&notifications, &spec);
     let channel = ChannelV1 { id: ControlRevision(0), version: ControlRevision(0), spec, sealed };
     let ack = commit(notifications.control.clone(), caller, ControlCommandV1::PutChannel(channel)).await?;

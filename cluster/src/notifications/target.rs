@@ -62,31 +62,18 @@ fn owner(spec: &ChannelSpec) -> String {
 }
 
 impl Target {
-    /// Encrypts the destination and signing keys with the newest key-encryption key. The ciphertext
-    /// is bound to the channel's tenant and name.
-    pub fn seal(&self, env: &Env, keyring: &Keyring, spec: &ChannelSpec) -> Result<Vec<u8>, Problem> {
-        let newest = keyring.ring_keys.last_key_value();
-        let (id, ring_key) = newest.ok_or_else(|| {
-            Problem::new(
-                Code::NotReady,
-                "cannot encrypt the notification channel's settings: \
-                this node has no key-encryption key",
-            )
-        })?;
+    /// Encrypts the destination and signing keys with the master key. The ciphertext is bound to the
+    /// channel's tenant and name.
+    pub fn seal(&self, env: &Env, keyring: &Keyring, spec: &ChannelSpec) -> Vec<u8> {
+        let (id, master_key) = keyring.master_key();
         let mut nonce = [0; 12];
         env.scope.fill(&mut nonce);
-        Ok(keys::encrypt_secret(
-            ring_key,
-            *id,
-            nonce,
-            &owner(spec),
-            &serde_json::to_vec(self).expect("it is plain data"),
-        ))
+        keys::encrypt_secret(master_key, id, nonce, &owner(spec), &serde_json::to_vec(self).expect("it is plain data"))
     }
 
     /// Decrypts the destination and signing keys of a channel.
     pub fn open(keyring: &Keyring, channel: &ChannelV1) -> Result<Self, DeliveryError> {
-        let ring_key = keys::wrapped_key_id(&channel.sealed).and_then(|id| keyring.ring_keys.get(&id));
+        let ring_key = keys::wrapped_key_id(&channel.sealed).and_then(|id| keyring.key(id));
         let opened =
             ring_key.and_then(|ring_key| keys::decrypt_secret(ring_key, &owner(&channel.spec), &channel.sealed));
         let target = opened.and_then(|opened| serde_json::from_slice(&opened).ok());
@@ -153,7 +140,7 @@ impl Notifications {
             return Err(DeliveryError::transient("this cluster is a restore drill, and does not send notifications"));
         }
 
-        let target = Target::open(&self.keyring, channel)?;
+        let target = Target::open(&self.keyring.now(), channel)?;
         self.env.courier.send(&target.url, target.parcel(channel.spec.kind, event, self.env.clock.wall_ns())).await
     }
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
-use nethical_audit::keys::Keyring;
 use nethical_env::Env;
 use nethical_protocol::control::EVERY_TENANT;
 use nethical_protocol::error::{Code, Problem};
@@ -18,13 +17,14 @@ use crate::rules::compiled::Prepared;
 use crate::rules::contact::ControlContact;
 use crate::rules::transfer::{RulesPageV1, SnapshotCursorV1, SnapshotLoader};
 use crate::rules::view::{ControlView, Tenant, ViewError};
+use crate::runtime::live_keyring::LiveKeyring;
 use crate::runtime::options::Options;
 
 /// This node's cached copy of the control state, together with its freshness.
 pub struct Rules {
     pub env: Env,
     pub options: Arc<Options>,
-    pub keyring: Arc<Keyring>,
+    pub keyring: Arc<LiveKeyring>,
     pub prepared: Arc<Prepared>,
     /// Tracks when this node last reached the control group.
     pub contact: ControlContact,
@@ -53,7 +53,8 @@ impl Rules {
         let current = self.view();
         if page.latest > current.revision() {
             let mut next = ControlView::clone(&current);
-            next.apply_page(page, &mut loading, &self.keyring, &self.prepared)?;
+            let applied = next.apply_page(page, &mut loading, &self.keyring.now(), &self.prepared);
+            applied.inspect_err(|_| self.keyring.report_missing_key())?;
             *self.view.write() = Arc::new(next);
         }
         let revision = self.view().revision();

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use nethical_audit::keys::shared::KeyRecord;
 use nethical_protocol::control::{Credential, HoldScope, LimitSpec, TenantSpec};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
 use nethical_protocol::topology::{Change, Topology};
@@ -75,6 +76,9 @@ pub struct Config {
     issuers: Issuers,
     #[serde(default)]
     sessions: Sessions,
+    /// The records of the master key and of the backup keys, by home.
+    #[serde(default)]
+    key_records: Table<String, Arc<KeyRecord>>,
     pub(super) blocks: Blocks,
     prices: Arc<Prices>,
     channels: Channels,
@@ -184,6 +188,7 @@ impl Config {
                 self.credentials.fold(revised);
             }
             EventV1::Blocked { .. } | EventV1::Unblocked(_) => blocklist::fold(&mut self.blocks, revised),
+            EventV1::Keys(record) => drop(self.key_records.insert(record.home.clone(), Arc::new(record.clone()))),
             EventV1::Prices(change) => Arc::make_mut(&mut self.prices).change(change),
             EventV1::Channel(_) | EventV1::ChannelRemoved { .. } => self.channels.fold(event),
         }
@@ -260,6 +265,16 @@ impl Config {
     /// Returns the number of tenants, excluding deleted tenants.
     pub fn tenant_count(&self) -> usize {
         self.tenants.len()
+    }
+
+    /// Returns the record of a home's backup keys, or of the master keys.
+    pub fn key_record(&self, home: &str) -> Option<&KeyRecord> {
+        self.key_records.get(home).map(|record| &**record)
+    }
+
+    /// Returns the records of the master keys and of all homes.
+    pub fn key_records(&self) -> impl Iterator<Item = &KeyRecord> {
+        self.key_records.values().map(|record| &**record)
     }
 
     /// Returns the deleted tenants.

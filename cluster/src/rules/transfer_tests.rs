@@ -145,7 +145,7 @@ impl Node {
 
     fn apply(&mut self, page: &RulesPageV1) {
         static PREPARED: std::sync::LazyLock<Prepared> = std::sync::LazyLock::new(Prepared::default);
-        let ring = Keyring { ring_keys: [(1, [7; 32])].into(), ..Keyring::default() };
+        let ring = Keyring { first_key: [7; 32], ..Keyring::default() };
         self.view.apply_page(page, &mut self.loader, &ring, &PREPARED).expect("the page applies");
     }
 

@@ -502,6 +502,7 @@ impl ControlView {
             | EventV1::SessionEnded { .. }
             | EventV1::Issuer(_)
             | EventV1::IssuerRemoved { .. }
+            | EventV1::Keys(_)
             | EventV1::Prices(_)
             | EventV1::Blocked { .. }
             | EventV1::Unblocked(_) => return None,
@@ -511,7 +512,6 @@ impl ControlView {
 
 fn unwrap_with(ring: &Keyring, wrapped: &[u8]) -> Result<[u8; 32], String> {
     let id = keys::wrapped_key_id(wrapped).ok_or("the encrypted key is truncated")?;
-    let ring_key =
-        ring.ring_keys.get(&id).ok_or_else(|| format!("key-encryption key {id} is not in this node's keyring"))?;
+    let ring_key = ring.key(id).ok_or_else(|| format!("master key {id:08x} is not in this node's keyring"))?;
     keys::unwrap(ring_key, wrapped).map_err(|error| error.to_string())
 }

@@ -35,7 +35,6 @@ fn options(nodes: impl IntoIterator<Item = u64>) -> Options {
         open_tenants: false,
         admin_token: None,
         key_fingerprint: String::new(),
-        ca_fingerprint: String::new(),
         release: Default::default(),
         proxies: Vec::new(),
         has_http_tls: false,

@@ -25,8 +25,6 @@ pub struct Options {
     /// See [`nethical_protocol::topology::Member::key_fingerprint`]. Empty if the transport does not
     /// pin keys.
     pub key_fingerprint: String,
-    /// SHA-256 of the public key of the cluster's CA, in hex. It is part of every join token.
-    pub ca_fingerprint: String,
     /// The release of this binary.
     pub release: Release,
     /// Process id, shown in the status.

@@ -15,13 +15,13 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorRuntime, SupervisionEvent};
 
-use nethical_audit::keys::Keyring;
 use nethical_env::{Clock, Env, Scope};
 use nethical_protocol::api::TaskView;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::unknown;
 use nethical_protocol::ids::NodeId;
 
+use crate::runtime::live_keyring::LiveKeyring;
 use crate::runtime::options::Options;
 use crate::runtime::topology::TopologyWatch;
 
@@ -40,7 +40,7 @@ pub struct Supervision {
     pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
-    pub keyring: Arc<Keyring>,
+    pub keyring: Arc<LiveKeyring>,
     /// Background tasks of the node.
     pub tasks: Tasks,
 }

@@ -26,6 +26,7 @@ use crate::auth::{self, Auth};
 use crate::backup::repository::Repository;
 use crate::backup::{self, Backups};
 use crate::checksums::{self, Checksums};
+use crate::cluster_keys::{self, ClusterKeys};
 use crate::control::{self, ControlClient};
 use crate::decide::LeaderContext;
 use crate::decide::external::ExternalDetector;
@@ -48,6 +49,7 @@ use crate::route::{self, Decider, Router};
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
 use crate::runtime::backup_state::BackupState;
+use crate::runtime::live_keyring::LiveKeyring;
 use crate::runtime::log_time::ClockMonitor;
 use crate::runtime::machine::MachineStatus;
 use crate::runtime::options::Options;
@@ -67,7 +69,7 @@ pub struct NodeHandles {
     pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
-    pub keyring: Arc<Keyring>,
+    pub keyring: Arc<LiveKeyring>,
     pub machine: Arc<MachineStatus>,
     pub rpc: Arc<Rpc>,
     pub supervision: Arc<Supervision>,
@@ -97,6 +99,7 @@ pub struct NodeHandles {
     pub router: Arc<Router>,
     pub stats: Arc<Stats>,
     pub admission: Arc<AdmissionState>,
+    pub cluster_keys: Arc<ClusterKeys>,
     pub backups: Arc<Backups>,
     pub checksums: Arc<Checksums>,
     upgrades: Arc<Upgrades>,
@@ -147,7 +150,7 @@ impl NodeHandles {
         let started = (env.clock.now(), env.clock.wall_ns());
         let topology = Arc::new(TopologyWatch::new(topology, options.node));
         let options = Arc::new(options);
-        let keyring = Arc::new(keyring);
+        let keyring = LiveKeyring::new(keyring);
         let agent_names = AgentNames::new(env.kv.clone());
         let clock_monitor = Arc::new(ClockMonitor::new(options.clock_jump_max_s));
         let machine = Arc::<MachineStatus>::default();
@@ -202,6 +205,7 @@ impl NodeHandles {
             stats = Stats { uses: env, options, topology, rpc, rules, replicas, reader,
                 segment_writer, agents; defaults: sla, refusals, refusals_checked; }
             admission = AdmissionState { uses: env, topology, rpc; defaults: bans, floods; }
+            cluster_keys = ClusterKeys { uses: control, auth, repository; defaults: generating; }
             backups = Backups { uses: env, options, topology, rpc, keys, replicas, storage; owns: repository, started_at;
                 defaults: verified; }
             checksums = Checksums { uses: env, rpc, replicas; defaults: latest; }
@@ -212,7 +216,7 @@ impl NodeHandles {
             handles = NodeHandles { uses: env, options, topology, keyring, machine, rpc, supervision, rules, keys,
                 context, replicas, repair, control, reader, signer, proofs, rotation, segment_writer, storage, agents,
                 erasure, approvals, auth, holds, membership, policy, quota, notifications, tenants, splits, router,
-                stats, admission, backups, checksums, upgrades; owns: decider; defaults: rpc_handlers; }
+                stats, admission, cluster_keys, backups, checksums, upgrades; owns: decider; defaults: rpc_handlers; }
         }
         handles
     }
@@ -243,6 +247,7 @@ impl NodeHandles {
         route::register_rpcs(&self.router, &mut handlers);
         stats::register_rpcs(&self.stats, &mut handlers);
         admission::register_rpcs(&self.admission, &mut handlers);
+        cluster_keys::register_rpcs(&self.cluster_keys, &mut handlers);
         backup::register_rpcs(&self.backups, &mut handlers);
         checksums::register_rpcs(&self.checksums, &mut handlers);
         upgrade::register_rpcs(&self.upgrades, &mut handlers);

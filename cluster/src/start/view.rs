@@ -67,7 +67,7 @@ impl Starter {
             is_restored: options.restored.is_some() && !was_added,
             peers,
             is_current,
-            was_member: handles.keyring.cluster_id.is_some(),
+            was_member: handles.keyring.now().cluster_id.is_some(),
             joins: options.joins,
             bootstraps: options.bootstrap,
         }

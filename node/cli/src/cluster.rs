@@ -9,7 +9,7 @@ use nethical_protocol::api::{
 use crate::connect::endpoint::EndpointArgs;
 use crate::member::{home, partition};
 use crate::output::{Format, numbers, report};
-use crate::{revert, upgrade, when};
+use crate::{master_key, revert, upgrade, when};
 
 /// The subcommands of `nethical cluster`.
 #[derive(Debug, Subcommand)]
@@ -40,6 +40,12 @@ pub enum ClusterCommand {
         release. Exits with 3 if a node is unreachable or has not been upgraded, or if replicas differ.\n\n\
         Examples:\n  nethical cluster finalize --dry-run\n  nethical cluster finalize")]
     Finalize(upgrade::FinalizeArgs),
+    /// Replace the master key and the backup key of every home, without downtime.
+    #[command(after_help = "Nodes that have been removed cannot decrypt what is backed up from now on. Earlier keys \
+        are kept for reading earlier data. Exits with 3 if a member is unreachable or is still leaving, and with 10 if \
+        the rotation is incomplete.\n\n\
+        Examples:\n  nethical cluster rotate-keys\n  nethical cluster rotate-keys --new-ca ca.pem")]
+    RotateKeys(master_key::RotateArgs),
 }
 
 /// The subcommands of `nethical cluster confirm`, with which an operator confirms facts that a
@@ -99,6 +105,7 @@ pub async fn run(command: ClusterCommand, format: Format) -> anyhow::Result<()> 
         ClusterCommand::Confirm(command) => confirm(command, format).await,
         ClusterCommand::Revert(args) => revert::run(args, format).await,
         ClusterCommand::Checksum(endpoint) => upgrade::checksum(&endpoint, format).await,
+        ClusterCommand::RotateKeys(args) => master_key::rotate(args, format).await,
         ClusterCommand::Finalize(args) => upgrade::finalize(args, format).await,
     }
 }

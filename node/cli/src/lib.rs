@@ -33,6 +33,7 @@ pub mod limit;
 pub mod load;
 pub mod member;
 
+pub mod master_key;
 pub mod policy;
 pub mod price;
 pub mod revert;

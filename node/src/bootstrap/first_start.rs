@@ -4,6 +4,7 @@
 //! ```text
 //! DATA/keyring, kek   the node's keys, unless keys.keyring and keys.kek point elsewhere
 //! DATA/ca.pem         the CA certificate, for clients
+//! DATA/recovery-key   only if the node created the cluster; the operator moves it to a safe place
 //! DATA/members.json   the members when the node joined, whose keys it pins until it has a topology
 //! DATA/node.toml      the node's id, its first peers and the settings that it inherited
 //! ```
@@ -70,7 +71,7 @@ pub async fn provision(config: &NodeConfig, shared: Settings) -> anyhow::Result<
         None => create_cluster(config, shared, own)?,
     };
     keyring_file.create(&keyring)?;
-    replace(&data.join("ca.pem"), keyring.ca_cert_pem.as_bytes())?;
+    replace(&data.join("ca.pem"), keyring.ca().cert_pem.as_bytes())?;
     replace(&data.join(MEMBERS_FILE), &serde_json::to_vec(&members)?)?;
     settings.extend(settings::identity(&own));
     replace(&data.join(FILE), settings::text(HEAD, &settings, &peers).as_bytes())?;
@@ -82,7 +83,8 @@ pub async fn provision(config: &NodeConfig, shared: Settings) -> anyhow::Result<
         let residency = residency_text(&config.residency.regions);
         remark(&format!(
             "created cluster {cluster} with residency {residency}. A backup cannot be restored without the files \
-             keyring, kek and {FILE}, so copy them from {} to a safe place",
+             keyring, kek, recovery-key and {FILE}. Copy them from {} to a safe place, and then delete recovery-key \
+             from this node",
             data.display()
         ));
     }
@@ -133,6 +135,6 @@ fn create_cluster(config: &NodeConfig, shared: Settings, own: PeerConfig) -> any
     settings.extend(settings::of_home(&config.home()));
     settings.insert("cluster.bootstrap".to_owned(), true.to_string());
 
-    let keyring = keys::for_node(&keys::generate(&config.cluster)?, certs::generate_key()?);
+    let keyring = keys::for_node(&keys::generate(&config.cluster, &config.data_dir)?, certs::generate_key()?);
     Ok(NewNode { peers: vec![own.clone()], members: Vec::new(), own, settings, keyring })
 }

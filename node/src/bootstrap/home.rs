@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 
 use nethical_audit::keys::Keyring;
+use nethical_audit::keys::recovery::{self, RecoveryKey};
+use nethical_cli::master_key::read_recovery_key;
 use nethical_cli::output::{Exit, stop};
 
 use super::keys;
@@ -16,7 +18,7 @@ use crate::config::{Layers, PeerConfig, provisioned};
 
 /// Hint for errors about a directory that is not a cluster directory.
 const HINT: &str = "use --cluster to specify the directory created by `nethical init`, or a directory with a \
-    node's files keyring, kek and node.toml";
+    node's files keyring, kek, recovery-key and node.toml";
 
 /// A cluster directory created by `nethical init` or `nethical dev`.
 pub struct ClusterDirectory {
@@ -24,6 +26,8 @@ pub struct ClusterDirectory {
     pub dir: PathBuf,
     /// The cluster keys, read from the keyring of one node.
     pub cluster_keys: Keyring,
+    /// The recovery key, if the directory contains it.
+    pub recovery_key: Option<RecoveryKey>,
     /// Settings that a new node inherits.
     pub shared: Settings,
 }
@@ -43,7 +47,8 @@ impl ClusterDirectory {
                 "{} is unreadable or has no cluster.name",
                 config.display()
             );
-            return Ok(Self { dir: dir.to_owned(), cluster_keys, shared });
+            let recovery_key = read_recovery_key(&dir.join(recovery::FILE))?;
+            return Ok(Self { dir: dir.to_owned(), cluster_keys, recovery_key, shared });
         }
         Err(stop(Exit::Usage, format!("{} contains no keyring; {HINT}", dir.display())))
     }

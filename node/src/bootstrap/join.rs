@@ -38,6 +38,8 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 /// Interval between rounds of attempts.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
+const FOREIGN_TOKEN: &str = "the join token is for another cluster, or was created before the CA was replaced";
+
 /// The response to a successful join request.
 #[derive(Serialize, Deserialize)]
 struct JoinResponse {
@@ -159,7 +161,7 @@ async fn request_from(clock: &dyn Clock, address: &str, request: &JoinRequest) -
                 Err(_) => return Err(Failure::Refused("the node runs an incompatible release".to_owned())),
             },
             Err(JoinError::Foreign) => {
-                return Err(Failure::Refused("the join token is for another cluster".to_owned()));
+                return Err(Failure::Refused(FOREIGN_TOKEN.to_owned()));
             }
             Err(JoinError::Unreachable(why)) => why,
         };
@@ -190,12 +192,16 @@ async fn respond(membership: &Arc<Membership>, mut settings: Settings, body: &[u
     let request: JoinRequest = serde_json::from_slice(body)
         .map_err(|_| Problem::new(Code::MalformedRequest, "the join request is malformed"))?;
     check_reachable(membership, &request.peer)?;
+    // A stolen node may have had a token, and would not verify the CA itself.
+    if !request.token.ends_with(&membership.keyring.now().ca().fingerprint) {
+        return Err(Problem::new(Code::Unauthenticated, FOREIGN_TOKEN));
+    }
     let admitted = new_nodes::admit(membership, &request).await?;
     tracing::info!(node = %admitted.node, region = %request.region, "admitted a new node");
 
     // With the cluster id, the node rejects other clusters that were started from the same keys.
     let cluster_id = membership.cluster_id.get().copied();
-    let keyring = Keyring { cluster_id, ..keys::for_node(&membership.keyring, String::new()) };
+    let keyring = Keyring { cluster_id, ..keys::for_node(&membership.keyring.now(), String::new()) };
     let nonce = random().map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
     settings.extend(settings::of_home(&admitted.home));
     Ok(JoinResponse {

@@ -1,24 +1,21 @@
 //! Creates keyrings. Existing files are reused.
 //!
-//! A keyring is the file in which a node stores the cluster's key-encryption key (KEK), the cluster's
+//! A keyring is the file in which a node stores the cluster's master key, the cluster's
 //! certificate authority (CA) and its own private key. Each node's keyring is encrypted with a
 //! different key. This module does not generate the private keys (seeds) that sign audit checkpoints.
 //! Nodes create those keys at run time.
 #![allow(clippy::disallowed_methods, reason = "these files are made before a node runs with them")]
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Context;
 
 use nethical_audit::keys::Keyring;
 use nethical_audit::keys::keyring::parse_kek;
+use nethical_audit::keys::recovery::{self, RecoveryKey};
 
 use crate::certs::{self, Ca};
 use crate::files::{random, replace};
-
-/// The id of the first key-encryption key.
-const FIRST_KEK_ID: u32 = 1;
 
 /// Reads and decrypts the keyring in a node directory. Returns `None` if the keyring or its key
 /// file cannot be read.
@@ -35,23 +32,30 @@ pub fn read_keyring(dir: &Path) -> anyhow::Result<Option<Keyring>> {
     Keyring::decode_encrypted(&kek, &sealed).map(Some).with_context(|| keyring_path.display().to_string())
 }
 
-/// Generates the keys and the CA of a new cluster.
-pub fn generate(cluster: &str) -> anyhow::Result<Keyring> {
-    let ca = Ca::generate()?;
+/// Generates the keys and the CA of a new cluster, and writes its recovery key to `dir`.
+pub fn generate(cluster: &str, dir: &Path) -> anyhow::Result<Keyring> {
+    let recovery_key = RecoveryKey(random()?);
+    write_recovery_key(dir, &recovery_key)?;
     Ok(Keyring {
         cluster: cluster.to_owned(),
         id: random()?,
-        ring_keys: BTreeMap::from([(FIRST_KEK_ID, random()?)]),
-        ca_cert_pem: ca.cert_pem,
-        ca_key_pem: ca.key_pem,
+        first_key: random()?,
+        first_recovery_public_key: recovery_key.public_key(),
+        first_ca: Ca::generate()?.0,
         ..Keyring::default()
     })
 }
 
+/// Writes a recovery key to its file in `dir`.
+pub fn write_recovery_key(dir: &Path, key: &RecoveryKey) -> anyhow::Result<()> {
+    replace(&dir.join(recovery::FILE), hex::encode(key.0).as_bytes())
+}
+
 /// Returns the keyring of a node whose private key is `node_key_pem`. It contains none of the keys
-/// that identify the node from which `cluster_keys` was read.
+/// that identify the node from which `cluster_keys` was read, and none of that node's backup keys.
 pub fn for_node(cluster_keys: &Keyring, node_key_pem: String) -> Keyring {
-    Keyring { cosigning_seed: None, node_key_pem, ..cluster_keys.clone() }
+    let shared = cluster_keys.shared.only(|_| false);
+    Keyring { cosigning_seed: None, node_key_pem, shared, ..cluster_keys.clone() }
 }
 
 /// Writes a keyring with a new private key to a node directory, unless the directory already has one.
@@ -68,7 +72,7 @@ pub fn ensure_keyring(dir: &Path, cluster_keys: &Keyring) -> anyhow::Result<()> 
 /// Writes a keyring, a new key that decrypts it, and the CA certificate to a node directory.
 pub fn write(dir: &Path, keyring: &Keyring) -> anyhow::Result<()> {
     let kek = random()?;
-    replace(&dir.join("ca.pem"), keyring.ca_cert_pem.as_bytes())?;
+    replace(&dir.join("ca.pem"), keyring.ca().cert_pem.as_bytes())?;
     replace(&dir.join("kek"), hex::encode(kek).as_bytes())?;
     replace(&dir.join("keyring"), &keyring.encode_encrypted(&kek, random()?))
 }

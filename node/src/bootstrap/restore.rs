@@ -16,7 +16,7 @@ use anyhow::Context;
 use clap::Args;
 use futures::future::try_join_all;
 
-use nethical_audit::keys::Keyring;
+use nethical_audit::keys::{Keyring, recovery};
 use nethical_cli::backup::second;
 use nethical_cli::connect::local::token_in;
 use nethical_cli::output::{self, Exit, stop};
@@ -24,6 +24,7 @@ use nethical_cli::when::TimeArg;
 use nethical_cluster::backup::offline::Offline;
 use nethical_cluster::backup::repository::BackupError;
 use nethical_cluster::backup::restore::{Gap, RestoreReport, Restored, Target};
+use nethical_cluster::runtime::live_keyring::LiveKeyring;
 use nethical_cluster::runtime::options::BackupLocation;
 use nethical_env::Clock;
 use nethical_os::objects::StoreLocation;
@@ -32,6 +33,7 @@ use nethical_protocol::ids::GroupId;
 use nethical_protocol::topology::{Member, Topology};
 
 use super::home::ClusterDirectory;
+use super::keys;
 use super::plan::{HEAD, Plan, TOKEN};
 use super::provision_with;
 use super::settings::{self, Settings};
@@ -62,7 +64,8 @@ pub struct RestoreArgs {
         conflicts_with_all = ["partitions", "survive", "residency", "admin_token"])]
     pub restore: Option<StoreLocation>,
     /// Directory that `nethical init` created for the cluster that was backed up, or a directory
-    /// with the files keyring, kek and node.toml of one of its nodes. These keys decrypt the backup.
+    /// with its recovery-key and the files keyring, kek and node.toml of one of its nodes. These keys
+    /// decrypt the backup.
     #[arg(long, value_name = "DIR", requires = "restore")]
     pub cluster: Option<PathBuf>,
     /// Replace the former cluster: use its notification channels, its witnesses, and its stores for
@@ -230,9 +233,11 @@ async fn open(
     dir: &Path,
     scratch: &Path,
 ) -> anyhow::Result<(Offline, Target)> {
-    let keyring = Keyring { cosigning_seed: None, cluster_id: None, ..former.cluster_keys.clone() };
+    // The source and the target share the keys that are recovered from the backup.
+    let keyring = LiveKeyring::new(Keyring { cosigning_seed: None, cluster_id: None, ..former.cluster_keys.clone() });
+    let offline = |location| offline(location, &keyring, former.recovery_key, scratch);
     let main = BackupLocation { url: url.to_string(), region: String::new(), keys_url: None, home_urls: Vec::new() };
-    let catalog = offline(main, keyring.clone(), scratch)?.catalog().await.map_err(failure)?;
+    let catalog = offline(main)?.catalog().await.map_err(failure)?;
 
     let given = |path: &str| former.shared.get(path).filter(|value| !value.is_empty());
     let recorded = BackupLocation { url: url.to_string(), ..catalog.location.clone() };
@@ -245,7 +250,7 @@ async fn open(
     // The backup of a drill is in the drill's stores, whichever cluster directory decrypts it.
     let was_drill = catalog.record.topology.is_drill();
     check_source(url, was_drill, args)?;
-    let mut source = offline(if was_drill { recorded } else { inherited.clone() }, keyring.clone(), scratch)?;
+    let mut source = offline(if was_drill { recorded } else { inherited.clone() })?;
     source.repository = source.repository.read_only();
 
     let mut own_urls = given("backup.url").into_iter().chain([&catalog.location.url]);
@@ -264,7 +269,7 @@ async fn open(
         make(dir.join(LOCAL_BACKUP))?;
     }
 
-    let repository = offline(location, keyring, scratch)?.repository;
+    let repository = offline(location)?.repository;
     Ok((source, Target { repository, is_source: !is_drill && plan.backup.is_none(), is_drill }))
 }
 
@@ -345,7 +350,7 @@ fn choose_target(
 /// Fails if a member of the former cluster still responds at its peer address.
 async fn check_gone(member: &Member, former: &ClusterDirectory, clock: &Arc<dyn Clock>) -> anyhow::Result<()> {
     let node = member.node;
-    let identity = Ca::of(&former.cluster_keys).peer_identity(node, &certs::generate_key()?)?;
+    let identity = Ca::of_peers(&former.cluster_keys).peer_identity(node, &certs::generate_key()?)?;
     // Also use the addresses in the former cluster's configuration files. The backup contains node
     // addresses only if the topology changed after the bootstrap.
     let listed =
@@ -393,9 +398,29 @@ fn write_directories(
         ("backup.keys_url", location.keys_url.clone().unwrap_or_default()),
         ("backup.home_urls", homes.join(",")),
     ]));
-    let keyring = Keyring { cosigning_seed: None, cluster_id: None, ..former.cluster_keys.clone() };
     let members = plan.members();
+    let keyring_in = |region: &str| Keyring {
+        cosigning_seed: None,
+        cluster_id: None,
+        shared: restored.keys_for(region),
+        ..former.cluster_keys.clone()
+    };
+    for member in &members {
+        let own = dir.join(format!("node-{}", member.id));
+        make(&own)?;
+        keys::write(&own, &Keyring { node_key_pem: certs::generate_key()?, ..keyring_in(&member.region) })?;
+    }
+    let keyring = keyring_in("");
     provision_with(dir, HEAD, &shared, &members, &keyring)?;
+    match former.recovery_key.filter(|key| key.public_key() == keyring.recovery_public_key()) {
+        Some(key) => keys::write_recovery_key(dir, &key)?,
+        None => output::remark(&format!(
+            "warning: {} does not contain the current recovery key. Copy it to {}, or create a new one with \
+             `nethical cluster rotate-keys --new-recovery-key FILE`",
+            former.dir.display(),
+            dir.join(recovery::FILE).display()
+        )),
+    }
     // Set each node's `home.*` settings to match the restored home in its region. The node would
     // log a warning if they differed.
     for member in &members {

@@ -9,12 +9,15 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
+use nethical_audit::keys::recovery::{self, RecoveryKey};
 use nethical_cli::backup::{self as client, StatusArgs};
+use nethical_cli::master_key::read_recovery_key;
 use nethical_cli::output::{self, Exit, Format, stop};
 use nethical_cli::when;
 use nethical_cluster::backup::offline::{GroupReport, Offline};
 use nethical_cluster::backup::repository::BackupResult;
 use nethical_cluster::runtime::bootstrap;
+use nethical_cluster::runtime::live_keyring::LiveKeyring;
 use nethical_os::disk::RealDisk;
 use nethical_os::objects::StoreLocation;
 
@@ -67,10 +70,25 @@ pub struct NodeFile {
     /// keys. Omit it for a node that is configured by environment variables, and set the same variables.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// File with the cluster's recovery key. Defaults to recovery-key in the node's directory or in the
+    /// cluster directory. If there is such a file, `verify` ignores the keys that the node has received from
+    /// the cluster, and so proves that the file is sufficient for a restore.
+    #[arg(long, value_name = "FILE")]
+    recovery_key: Option<PathBuf>,
 }
 
 impl NodeFile {
-    fn load(self) -> anyhow::Result<NodeConfig> {
+    fn recovery_key(&self, config: &NodeConfig) -> anyhow::Result<Option<RecoveryKey>> {
+        if let Some(path) = &self.recovery_key {
+            let missing = || stop(Exit::Usage, format!("{} does not exist", path.display()));
+            return read_recovery_key(path)?.ok_or_else(missing).map(Some);
+        }
+        let keyring = std::path::absolute(&config.keyring_path)?;
+        let mut paths = keyring.ancestors().skip(1).take(2).map(|dir| dir.join(recovery::FILE));
+        paths.find(|path| path.exists()).map_or(Ok(None), |path| read_recovery_key(&path))
+    }
+
+    fn load(&self) -> anyhow::Result<NodeConfig> {
         let loaded = Layers { config: self.config.clone(), environment: environment(), ..Layers::default() }.load();
         if self.config.is_none() && loaded.provisioning == Provisioning::Pending {
             return Err(stop(Exit::Usage, "specify a node with --config or with NETHICAL_NODE_DATA_DIR"));
@@ -101,10 +119,10 @@ pub async fn run(command: BackupCommand, format: Format) -> anyhow::Result<()> {
     let (report, done) = match command {
         BackupCommand::Status(args) => return client::status(args, format).await,
         BackupCommand::Verify { node, age_max_s } => {
-            (Box::pin(verify(&node.load()?, Duration::from_secs(age_max_s))).await?, "The backup can be restored.")
+            (Box::pin(verify(&node, Duration::from_secs(age_max_s))).await?, "The backup can be restored.")
         }
         BackupCommand::Save { node, to } => (
-            Report::new(Box::pin(save(&node.load()?, to)).await?),
+            Report::new(Box::pin(save(&node, to)).await?),
             "Run this command on the other surviving nodes, then run `nethical init NEW --restore URL --cluster DIR`.",
         ),
     };
@@ -129,7 +147,8 @@ fn print_points(points_ns: &[u64]) -> anyhow::Result<()> {
     output::print_line("")
 }
 
-async fn verify(config: &NodeConfig, age_max: Duration) -> anyhow::Result<Report> {
+async fn verify(node: &NodeFile, age_max: Duration) -> anyhow::Result<Report> {
+    let config = &node.load()?;
     let location = config.backup_location().ok_or_else(|| {
         stop(
             Exit::Usage,
@@ -138,7 +157,12 @@ async fn verify(config: &NodeConfig, age_max: Duration) -> anyhow::Result<Report
         )
     })?;
     let scratch = tempfile::tempdir().context("creating a temporary directory")?;
-    let offline = offline(location, EncryptedKeyringFile::of(config)?.read()?, scratch.path())?;
+    let mut keyring = EncryptedKeyringFile::of(config)?.read()?;
+    let recovery_key = node.recovery_key(config)?;
+    if recovery_key.is_some() {
+        keyring.shared = Default::default();
+    }
+    let offline = offline(location, &LiveKeyring::new(keyring), recovery_key, scratch.path())?;
     let began_ns = offline.clock.wall_ns();
     let spinner = output::spinner("verifying the backup");
     let reports = check(&offline, age_max).await.map_err(failure).inspect_err(|_| spinner.finish_and_clear())?;
@@ -173,7 +197,8 @@ async fn check(offline: &Offline, age_max: Duration) -> BackupResult<Vec<GroupRe
     Ok(reports)
 }
 
-async fn save(config: &NodeConfig, to: Option<StoreLocation>) -> anyhow::Result<Vec<GroupReport>> {
+async fn save(node: &NodeFile, to: Option<StoreLocation>) -> anyhow::Result<Vec<GroupReport>> {
+    let config = &node.load()?;
     let url = to
         .or(config.backup.clone())
         .ok_or_else(|| stop(Exit::Usage, "backup.url is not set; specify an object store with --to"))?;
@@ -185,7 +210,12 @@ async fn save(config: &NodeConfig, to: Option<StoreLocation>) -> anyhow::Result<
         _ => anyhow::Error::new(error).context(format!("locking {data}")),
     })?;
     bootstrap::check_cluster(&disk, &keyring).await.map_err(|refusal| stop(Exit::Refused, refusal.to_string()))?;
-    let offline = offline(config.backup_location_at(&url), keyring, &config.data_dir)?;
+    let offline = offline(
+        config.backup_location_at(&url),
+        &LiveKeyring::new(keyring),
+        node.recovery_key(config)?,
+        &config.data_dir,
+    )?;
     let saved = offline.scope.enter(Box::pin(offline.save(config.node))).await;
     offline.scope.kill();
     saved.map_err(failure)

@@ -178,7 +178,7 @@ mod tests {
             assert_eq!((&config.keyring_path, &config.kek_path), (&node.join("keyring"), &Some(node.join("kek"))));
             let keyring = read_keyring(&node).expect("it opens").expect("there");
             assert!(
-                keyring.ring_keys == before.ring_keys && keyring.cosigning_seed.is_none(),
+                keyring.first_key == before.first_key && keyring.cosigning_seed.is_none(),
                 "all share the keys, and none has a seed"
             );
         }

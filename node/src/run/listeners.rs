@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use nethical_cluster::admission::fairness;
 use nethical_cluster::api::Service;
+use nethical_cluster::cluster_keys;
 use nethical_cluster::start::handles::NodeHandles;
 use nethical_env::Scope;
 use nethical_os::socket::bind_tcp;
@@ -31,14 +32,6 @@ const FILES_RESERVED: usize = 2_048;
 
 /// Handle of the task that runs a listener.
 pub type ListenerTask = tokio::task::JoinHandle<()>;
-
-/// What the listeners need to present the node's certificates and to renew them.
-pub struct Certificates {
-    /// The cluster's CA.
-    pub ca: Ca,
-    /// The configurations with which the listeners start.
-    pub tls: ListenerTls,
-}
 
 /// Creates the ban list that the listeners enforce. Configured proxies are never banned. In a
 /// development cluster, which has no admin token, loopback addresses are also exempt.
@@ -97,17 +90,20 @@ pub async fn open(
     handles: &NodeHandles,
     stop: Stop,
     bans: &Arc<Bans>,
-    Certificates { ca, tls: first }: Certificates,
+    first: ListenerTls,
 ) -> anyhow::Result<Vec<ListenerTask>> {
     let supervisor = Arc::new(TaskSupervisor(handles.supervision.clone()));
-    let service: Arc<dyn Service> = Arc::new(handles.service(|handlers| supervisor.register(handlers)));
+    let service: Arc<dyn Service> = Arc::new(handles.service(|handlers| {
+        supervisor.register(handlers);
+        cluster_keys::register(&handles.cluster_keys, handlers, Ca::successor);
+    }));
     let admission = admission(config, scope, handles, bans.clone());
     let options = http::Options {
         body_bytes_max: config.body_bytes_max,
         public_url: config.public_url.clone(),
         ..Default::default()
     };
-    let cookies = http::Cookies::of(&handles.keyring.id);
+    let cookies = http::Cookies::of(&handles.keyring.now().id);
     let http = http::HttpServer::new(service.clone(), admission.clone(), cookies, options);
     let endpoint = quic::bind(config.quic_listen, first.quic.clone())?;
     let tls = config.has_http_tls.then(|| watch::channel(first.http.clone()));
@@ -130,7 +126,7 @@ pub async fn open(
         listeners.push(scope.spawn(serving));
     }
     let endpoints = TlsEndpoints { quic: endpoint.clone(), http: tls };
-    scope.spawn(renewal::run(config.clone(), ca, first, endpoints));
+    scope.spawn(renewal::run(config.clone(), handles.keyring.subscribe(), first, endpoints));
     listeners.push(scope.spawn(quic::serve(endpoint, service, admission, scope.clone(), stop)));
     Ok(listeners)
 }

@@ -89,7 +89,7 @@ async fn run(supervisor: TaskSupervisor, tunnels: Arc<Tunnels>) -> Result<(), Ac
     let supervision = supervisor.0.clone();
     // ractor_cluster requires a shared secret (its "cookie"), but security does not depend on it
     // here. Tunnels are protected by certificates and membership checks.
-    let cookie = hex::encode(supervision.keyring.id);
+    let cookie = hex::encode(supervision.keyring.now().id);
     let own = name(supervision.options.node);
     let server = NodeServer::new(0, cookie, own.clone(), own, None, None);
     let server = server.with_listen_addr(Ipv4Addr::LOCALHOST.into()).with_max_inbound_frame_size(MESSAGE_BYTES_MAX);

@@ -134,7 +134,7 @@ impl Run {
         if disaster == Disaster::DeadReturn {
             self.check_refuses_to_decide("nodes of the former cluster").await?;
         }
-        fleet.start_restored(restored.record.cluster_id, &nodes);
+        fleet.start_restored(&restored, &nodes);
         ensure!(self.until(|run| run.not_leading().is_empty()).await, "not ready: {}", self.not_leading().join("; "));
         sometimes!(true, "a cluster was restored");
         self.check_holds(&before).await?;
@@ -362,9 +362,10 @@ impl Run {
         let fleet = &self.workload.fleet;
         let open = || fleet.offline(NodeId(1), MemoryDisk::new(), scope).expect("the plan has a backup");
         let stored = fleet.backup().all();
-        let target = Target { repository: fleet.drill_repository(NodeId(1), scope), is_source: false, is_drill: true };
+        let store_for = |offline: &Offline| fleet.drill_repository(NodeId(1), &offline.keyring, scope);
         let drill = async || -> BackupResult<u32> {
             let offline = open();
+            let target = Target { repository: store_for(&offline), is_source: false, is_drill: true };
             let control = offline.replay_control(false).await?;
             let nodes = [RingNode::in_region(NodeId(1), "elsewhere")];
             let mut restored = offline.prepare(&control, &nodes, &[], &target).await?;
@@ -376,7 +377,8 @@ impl Run {
         ensure!(fleet.backup().all() == stored, "the drill modified its source");
         ensure!(Box::pin(drill()).await.is_err(), "a second drill overwrote the backup of the first");
 
-        let copy = Offline { repository: target.repository.clone(), ..open() };
+        let mut copy = open();
+        copy.repository = store_for(&copy);
         self.check_verification(&copy).await.map_err(|why| format!("in the drill's store, {why}"))?;
         sometimes!(true, "a restore was rehearsed");
         Ok(era)

@@ -7,10 +7,10 @@ use rand_chacha::ChaCha12Rng;
 
 use nethical_env::Clock;
 use nethical_protocol::api::*;
-use nethical_protocol::control::{HoldScope, HoldSpec};
+use nethical_protocol::control::{HoldScope, HoldSpec, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::settings::quarantine::{HoldEffect, QuarantineRule, QuarantineSpec, QuarantineWhen};
-use nethical_protocol::sometimes;
+use nethical_protocol::{always, sometimes};
 
 use super::reading::Bodies;
 use super::{CLOCK_ERROR, Workload, agent_name, approvals, in_force};
@@ -74,6 +74,7 @@ impl Workload {
                 ("members", format!("{order:?}"), self.change_members(&order, &mut rng).await)
             }
             AdminOpKind::Finalize => ("upgrade", "finalize".to_owned(), self.finalize(&mut rng).await),
+            AdminOpKind::RotateMasterKey => ("keys", "rotate".to_owned(), self.rotate_master_key(&mut rng).await),
             AdminOpKind::CreateHome(spec) => ("home", spec.name.clone(), self.create_home(&spec, &mut rng).await),
             AdminOpKind::Widen { home, region } => {
                 ("home", format!("{home} also in {region}"), self.widen(&home, &region, &mut rng).await)
@@ -116,6 +117,27 @@ impl Workload {
             }
             self.fleet.clock().sleep(Duration::from_secs(1)).await;
         }
+    }
+
+    /// Rotates the keys, and creates a tenant whose key only the new master key decrypts.
+    async fn rotate_master_key(&self, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
+        let rotate = || RotateMasterKey { body: KeyRotation::default() };
+        let result = self.administer(rng, move |service| async move { service.execute(rotate()).await }).await;
+        for node in self.fleet.nodes() {
+            for key in self.fleet.keyring(node).shared.keys.values().filter(|key| !key.home.is_empty()) {
+                let is_inside = self.fleet.homes().is_inside(&key.home, node, Duration::MAX);
+                always!(is_inside, "residency", "node {node} has a backup key of home {}", key.home);
+            }
+        }
+
+        let home = result?.homes.pop();
+        let spec = TenantSpec { home, ..TenantSpec::named("after-rotation") };
+        let put = move || PutTenant { tenant: spec.tenant.clone(), body: spec.clone() };
+        self.administer(rng, move |service| {
+            let request = put();
+            async move { service.execute(request).await.map(drop) }
+        })
+        .await
     }
 
     async fn canary(&self, rng: &mut ChaCha12Rng, percent: u8) -> Result<(), Problem> {

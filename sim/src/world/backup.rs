@@ -10,15 +10,18 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
+use nethical_audit::keys::Keyring;
 use nethical_cluster::backup::offline::Offline;
 use nethical_cluster::backup::repository::Repository;
+use nethical_cluster::backup::restore::Restored;
+use nethical_cluster::runtime::live_keyring::LiveKeyring;
 use nethical_cluster::runtime::options::BackupLocation;
 use nethical_env::{BackupStores, InlinePool, ObjectError, ObjectInfo, ObjectStorage, Scope};
 use nethical_fakes::{DiskImage, MemoryDisk, MemoryKv};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::ring::RingNode;
 
-use super::keyring::SimKeyring;
+use super::keyring::{SimKeyring, recovery_key};
 use super::objects::SimStore;
 use super::{CrashKind, Fleet, GONE, set_latency};
 use crate::engine::clock::SimClock;
@@ -150,21 +153,22 @@ impl Fleet {
     }
 
     /// Returns the environment for an offline command that works on the backup and on `disk`, using
-    /// the keyring of `node`. Returns `None` if the plan has no backup.
+    /// the recovery key and the keyring of `node` as it was before the node first started. Returns `None` if the plan has no backup.
     pub fn offline(&self, node: NodeId, disk: MemoryDisk, scope: &Scope) -> Option<Offline> {
         let backup = &self.inner.backup;
-        let keyring = self.keyring(node);
+        let keyring = LiveKeyring::new(Keyring { shared: Default::default(), ..self.keyring(node) });
+        let recovery_key = Some(recovery_key(self.inner.seed));
         let pool = Arc::new(InlinePool);
         let (stores, location) = backup.attach(node, scope).zip(backup.location())?;
         let repository = Repository::new(stores, location, &keyring, scope.clone(), pool.clone());
         let clock = Arc::new(self.clock().clone());
         let disk = Arc::new(disk);
         let supported = self.release(node).versions;
-        Some(Offline { repository, keyring, supported, clock, scope: scope.clone(), pool, disk })
+        Some(Offline { repository, keyring, recovery_key, supported, clock, scope: scope.clone(), pool, disk })
     }
 
     /// Returns a handle to a second object store, which is empty until a restore drill writes to it.
-    pub fn drill_repository(&self, node: NodeId, scope: &Scope) -> Repository {
+    pub fn drill_repository(&self, node: NodeId, keyring: &Arc<LiveKeyring>, scope: &Scope) -> Repository {
         let main = self.inner.backup.drill_store.attach(node, scope.clone());
         let stores = BackupStores { main, keys: None, homes: BTreeMap::new() };
         let location = BackupLocation {
@@ -173,7 +177,7 @@ impl Fleet {
             keys_url: None,
             home_urls: Vec::new(),
         };
-        Repository::new(stores, location, &self.keyring(node), scope.clone(), Arc::new(InlinePool))
+        Repository::new(stores, location, keyring, scope.clone(), Arc::new(InlinePool))
     }
 
     /// Powers off all members at the same time.
@@ -206,12 +210,13 @@ impl Fleet {
 
     /// Configures the machines in `nodes` as `nethical init --restore` does, and starts them. All
     /// other machines are decommissioned. All machines must be stopped before this call.
-    pub fn start_restored(&self, cluster_id: [u8; 32], nodes: &[RingNode]) {
-        self.inner.backup.restored.get_or_init(|| (cluster_id, nodes.to_vec()));
+    pub fn start_restored(&self, restored: &Restored, nodes: &[RingNode]) {
+        self.inner.backup.restored.get_or_init(|| (restored.record.cluster_id, nodes.to_vec()));
         for member in self.spec().members() {
             self.end_node(member.node, CrashKind::Wipe);
             self.with(member.node, |machine| {
-                machine.keyring = SimKeyring::new(self.inner.seed, machine.clock.clone());
+                machine.keyring =
+                    SimKeyring::new(self.inner.seed, restored.keys_for(&member.region), machine.clock.clone());
                 machine.dark.clear();
                 machine.dark.extend((!nodes.contains(&member)).then_some(GONE));
             });

@@ -1,7 +1,6 @@
 //! Simulates a machine's keyring file. The file is replaced atomically. It is stored separately
 //! from the node's data, so it survives the loss of the data disk.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +9,8 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use nethical_audit::keys::Keyring;
+use nethical_audit::keys::recovery::RecoveryKey;
+use nethical_audit::keys::shared::SharedKeys;
 use nethical_env::{Clock, KeyringFile};
 
 use crate::engine::clock::SimClock;
@@ -18,6 +19,11 @@ use crate::world::CLUSTER;
 
 /// Time that it takes to rewrite the file.
 const REWRITE_TIME: Duration = Duration::from_millis(8);
+
+/// Returns the cluster's recovery key.
+pub fn recovery_key(seed: u64) -> RecoveryKey {
+    RecoveryKey(rng::seed_of(seed, "recovery key"))
+}
 
 /// A simulated keyring file. Clones share the same contents.
 #[derive(Clone)]
@@ -29,13 +35,15 @@ pub struct SimKeyring {
 }
 
 impl SimKeyring {
-    /// Creates the keyring that `nethical init` would give to all nodes. Its keys are derived from
-    /// `seed`.
-    pub fn new(seed: u64, clock: SimClock) -> Self {
+    /// Creates the keyring that `nethical init` would give to a node. Its first keys are derived from
+    /// `seed`. `shared` is empty, except after a restore.
+    pub fn new(seed: u64, shared: SharedKeys, clock: SimClock) -> Self {
         let held = Keyring {
             cluster: CLUSTER.to_owned(),
             id: rng::seed_of(seed, "keyring id"),
-            ring_keys: BTreeMap::from([(1, rng::seed_of(seed, "key-encryption key"))]),
+            first_key: rng::seed_of(seed, "key-encryption key"),
+            first_recovery_public_key: recovery_key(seed).public_key(),
+            shared,
             ..Keyring::default()
         };
         Self { held: Arc::new(Mutex::new(held)), cosigning_seeds: Arc::default(), clock }
@@ -59,6 +67,16 @@ impl KeyringFile for SimKeyring {
             file.clock.sleep(REWRITE_TIME).await;
             file.held.lock().cosigning_seed = seed;
             file.cosigning_seeds.lock().extend(seed);
+            Ok(())
+        }
+        .boxed()
+    }
+
+    fn set_shared_keys(&self, encoded: Vec<u8>) -> BoxFuture<'static, std::io::Result<()>> {
+        let file = self.clone();
+        async move {
+            file.clock.sleep(REWRITE_TIME).await;
+            file.held.lock().shared = SharedKeys::from_bytes(&encoded)?;
             Ok(())
         }
         .boxed()

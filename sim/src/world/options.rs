@@ -35,7 +35,6 @@ impl Fleet {
             open_tenants: false,
             admin_token: None,
             key_fingerprint: String::new(),
-            ca_fingerprint: String::new(),
             proxies: Vec::new(),
             public_url: String::new(),
             has_http_tls: false,

@@ -53,6 +53,7 @@ mod secrets;
 mod sla;
 mod spend;
 mod split;
+mod stolen_node;
 mod summaries;
 mod tail;
 mod text;

@@ -85,11 +85,11 @@ fn a_second_cluster_from_one_init_directory_has_a_new_identity_and_refuses_the_o
     let real = identity(&cluster);
     rehearsal.iter().zip(&real).for_each(|(rehearsal, real)| assert_ne!(rehearsal, real));
 
-    // Wait until the keyring has grown by two 32-byte entries. A node adds the seed of its first
+    // Wait until the keyring has grown by two entries of 33 to 65 bytes. A node adds the seed of its first
     // signing key at startup, and adds the cluster id shortly after the node becomes ready.
     let size = |dir: &Path| std::fs::metadata(dir.join("keyring")).expect("a keyring").len();
     let begun = Instant::now();
-    while size(&own) != size(&init.join("node-2")) + 2 * 32 {
+    while size(&own) < size(&init.join("node-2")) + 2 * 33 {
         assert!(begun.elapsed() < WAIT, "the keyring does not get the cluster's id");
         pause(Duration::from_millis(50));
     }

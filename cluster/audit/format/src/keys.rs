@@ -2,8 +2,8 @@
 //! state store these ids instead of names.
 //!
 //! A tenant key is a 32-byte secret. Whenever it is transmitted or written to a log, it is
-//! *wrapped* (encrypted) with the cluster's key-encryption key (KEK). The KEK is stored in the
-//! [`keyring::Keyring`] file and never in a log.
+//! *wrapped* (encrypted) with a key-encryption key (KEK): the cluster's master key. The master key
+//! is stored in the [`keyring::Keyring`] file, and can be [rotated](shared).
 //!
 //! Tenant keys do not encrypt the bodies of audit records. A body is encrypted with the keys of the
 //! agent and person that it concerns ([`subject`]), and those keys are wrapped with separate KEKs.
@@ -20,8 +20,10 @@ use crate::reader::Reader;
 
 pub mod key_slot;
 pub mod keyring;
+pub mod recovery;
 pub mod ring_keys;
 pub mod seeds;
+pub mod shared;
 pub mod subject;
 
 pub use keyring::{Keyring, KeyringError};
@@ -190,6 +192,12 @@ const SECRET_LABEL: &[u8] = b"nethical secret 1";
 
 fn wrap_label(key_id: u32) -> Vec<u8> {
     [WRAP_LABEL, &key_id.to_le_bytes()].concat()
+}
+
+fn to_cbor(value: &impl serde::Serialize) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    ciborium::into_writer(value, &mut bytes).expect("encoding into memory cannot fail");
+    bytes
 }
 
 /// Prepares an AES-256-GCM key.

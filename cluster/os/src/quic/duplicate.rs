@@ -61,7 +61,7 @@ pub async fn find_duplicate(
     key: PrivateKeyDer<'static>,
     ca: Vec<CertificateDer<'static>>,
 ) -> Result<Option<SocketAddr>, QuicError> {
-    let (_, client) = tls::configs(clock, Arc::new(rustls::crypto::ring::default_provider()), chain, key, ca)?;
+    let (_, client, _) = tls::configs(clock, Arc::new(rustls::crypto::ring::default_provider()), chain, key, ca)?;
     let found = join_all(names.iter().map(|name| timeout(&**clock, TIMEOUT, addresses::system_resolve(name)))).await;
     // If an address can be bound, no process is listening on it, so there is no need to probe it.
     // This keeps a normal startup from waiting for a handshake timeout.

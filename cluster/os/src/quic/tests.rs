@@ -312,7 +312,8 @@ fn raw_end(authority: &Authority, name: &str) -> Result<(Endpoint, ClientConfig)
     let ca = vec![authority.certificate.clone()];
     let listen = "127.0.0.1:0".parse().expect("an address");
     let stack = NetworkStack::listen(listen).map_err(|error| error.to_string())?;
-    let (server, client) = tls::configs(&clock, stack.provider, chain, key, ca).map_err(|error| error.to_string())?;
+    let (server, client, _) =
+        tls::configs(&clock, stack.provider, chain, key, ca).map_err(|error| error.to_string())?;
     transport::endpoint(&scope, stack.socket, &secret, server, client).map_err(|error| error.to_string())
 }
 

@@ -8,12 +8,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use parking_lot::RwLock;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, Connection, ServerConfig, TimeSource};
 use rustls::RootCertStore;
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::sign::CertifiedKey;
 use rustls::time_provider::TimeProvider;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use x509_parser::extensions::GeneralName;
@@ -65,6 +67,28 @@ pub(super) fn certificate_of(connection: &Connection) -> Option<CertificateDer<'
     connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?.into_iter().next()
 }
 
+/// Selects the certificate of an incoming connection. A joining node pins the cluster's current CA, whereas
+/// members trust its first CA.
+#[derive(Debug)]
+pub(super) struct ServerCertificates {
+    for_members: Arc<CertifiedKey>,
+    for_joins: RwLock<Arc<CertifiedKey>>,
+}
+
+impl ServerCertificates {
+    /// Replaces the chain that joining nodes see. It must certify the same private key.
+    pub(super) fn set_join_chain(&self, chain: Vec<CertificateDer<'static>>) {
+        *self.for_joins.write() = Arc::new(CertifiedKey::new(chain, self.for_members.key.clone()));
+    }
+}
+
+impl ResolvesServerCert for ServerCertificates {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let is_join = hello.alpn().is_some_and(|protocols| protocols.eq([ALPN_JOIN]));
+        Some(if is_join { self.for_joins.read().clone() } else { self.for_members.clone() })
+    }
+}
+
 /// Builds the server and client TLS configurations.
 pub(super) fn configs(
     clock: &Arc<dyn Clock>,
@@ -72,7 +96,9 @@ pub(super) fn configs(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
     ca: Vec<CertificateDer<'static>>,
-) -> Result<(ServerConfig, ClientConfig), QuicError> {
+) -> Result<(ServerConfig, ClientConfig, Arc<ServerCertificates>), QuicError> {
+    let own = Arc::new(CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider).map_err(refuse)?);
+    let certificates = Arc::new(ServerCertificates { for_members: own.clone(), for_joins: RwLock::new(own) });
     let time = Arc::new(WallTime(clock.clone()));
     let roots = Arc::new(roots(ca)?);
     // A joining node has no certificate. The acceptor closes all other connections without one.
@@ -82,8 +108,7 @@ pub(super) fn configs(
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(refuse)?
         .with_client_cert_verifier(verifier)
-        .with_single_cert(chain.clone(), key.clone_key())
-        .map_err(refuse)?;
+        .with_cert_resolver(certificates.clone());
     server.alpn_protocols = vec![ALPN_PEER.to_vec(), ALPN_JOIN.to_vec()];
     server.send_tls13_tickets = 0;
     let mut client = rustls::ClientConfig::builder_with_details(provider, time.clone())
@@ -98,7 +123,7 @@ pub(super) fn configs(
     let client = QuicClientConfig::try_from(client).map_err(refuse)?;
     let mut server = ServerConfig::with_crypto(Arc::new(server));
     server.time_source(time);
-    Ok((server, ClientConfig::new(Arc::new(client))))
+    Ok((server, ClientConfig::new(Arc::new(client)), certificates))
 }
 
 fn roots(ca: Vec<CertificateDer<'static>>) -> Result<RootCertStore, QuicError> {

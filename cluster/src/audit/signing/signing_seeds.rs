@@ -85,20 +85,14 @@ impl SigningSeeds {
     /// generates one and saves it in the keyring file.
     ///
     /// # Errors
-    /// Fails on a disk error, if the keyring has no key to encrypt the seed file with, or if a new
-    /// seed cannot be saved in the keyring file.
+    /// Fails on a disk error, or if a new seed cannot be saved in the keyring file.
     pub async fn open(
         disk: Arc<dyn Disk>,
         scope: Scope,
         keyring: &mut Keyring,
         file: Arc<dyn KeyringFile>,
     ) -> io::Result<Self> {
-        let at_rest = at_rest(keyring).ok_or_else(|| {
-            io::Error::other(
-                "cannot encrypt the signing keys: the keyring \
-            has no key-encryption key",
-            )
-        })?;
+        let at_rest = at_rest(keyring);
         disk.create_dir(DIR).await?;
         let slots = Slots { disk, scope, kind: KIND, at_rest, dir: DIR, names: SLOTS };
         let whole = slots.whole().await?;
@@ -296,9 +290,9 @@ impl SigningSeeds {
     /// disk.
     ///
     /// # Errors
-    /// Fails on a disk error, or if the keyring has no key to decrypt the seed file with.
+    /// Fails on a disk error.
     pub async fn remembered(disk: &dyn Disk, keyring: &Keyring) -> io::Result<Vec<Public>> {
-        let at_rest = at_rest(keyring).ok_or_else(|| io::Error::other("the keyring has no key-encryption key"))?;
+        let at_rest = at_rest(keyring);
         let whole = Slots::read(disk, KIND, &at_rest, DIR, SLOTS).await?;
         let seeds = whole.into_iter().filter_map(|(contents, _)| Seeds::decode(&contents));
         Ok(seeds.flat_map(|seeds| seeds.cluster).map(|held| public_of(&held.seed)).collect())

@@ -21,6 +21,10 @@ impl KeyringFile for File {
         async { Ok(()) }.boxed()
     }
 
+    fn set_shared_keys(&self, _: Vec<u8>) -> BoxFuture<'static, io::Result<()>> {
+        unreachable!("the seed file does not change the cluster's keys")
+    }
+
     fn set_cluster_id(&self, cluster_id: [u8; 32]) -> BoxFuture<'static, io::Result<()>> {
         self.0.lock().cluster_id = Some(cluster_id);
         async { Ok(()) }.boxed()
@@ -28,7 +32,7 @@ impl KeyringFile for File {
 }
 
 fn keyring() -> Keyring {
-    Keyring { ring_keys: [(1, [7; 32])].into(), cosigning_seed: Some([11; 32]), ..Keyring::default() }
+    Keyring { first_key: [7; 32], cosigning_seed: Some([11; 32]), ..Keyring::default() }
 }
 
 async fn open(disk: &MemoryDisk, file: &File) -> SigningSeeds {

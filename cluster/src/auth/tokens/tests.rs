@@ -119,7 +119,7 @@ fn issuer(jwks: String) -> IssuerSpec {
 /// Returns the control state of a cluster that has the tenant `bank` and these issuers, registered
 /// in order.
 fn view_with(issuers: &[IssuerSpec]) -> ControlView {
-    let ring = Keyring { ring_keys: [(1, [7; 32])].into(), ..Keyring::default() };
+    let ring = Keyring { first_key: [7; 32], ..Keyring::default() };
     let tenant = EventV1::Tenant { spec: TenantSpec::named("bank"), wrapped_key: wrap(&[7; 32], 1, [0; 12], &[9; 32]) };
     let events = std::iter::once(tenant).chain(issuers.iter().cloned().map(EventV1::Issuer));
     let mut view = ControlView::default();

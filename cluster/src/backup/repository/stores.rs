@@ -184,7 +184,8 @@ impl Repository {
         let BackupStores { main, keys, homes } = self.stores;
         let homes = homes.into_iter().map(|(home, objects)| (home, wrap(objects))).collect();
         let stores = BackupStores { main: wrap(main), keys: keys.map(wrap), homes };
-        let root = Directory { objects: stores.main.clone(), ..self.root };
+        let keys = Arc::new(self.root.keys.in_store(stores.main.clone()));
+        let root = Directory { objects: stores.main.clone(), keys, ..self.root };
         Self { cluster: self.cluster, location: self.location, stores, root }
     }
 }
@@ -265,6 +266,7 @@ mod tests {
 
     use super::*;
     use crate::runtime::bootstrap::BootstrapRecordV1;
+    use crate::runtime::live_keyring::LiveKeyring;
     use crate::runtime::options::BackupLocation;
 
     const ORIGINAL: [u8; 32] = [1; 32];
@@ -312,8 +314,8 @@ mod tests {
             keys_url: Some("s3://keys".to_owned()),
             home_urls: Vec::new(),
         };
-        let keyring = Keyring { cluster: "zoo".to_owned(), ring_keys: [(1, [key; 32])].into(), ..Keyring::default() };
-        Repository::new(stores, location, &keyring, Scope::new([1; 32]), Arc::new(InlinePool))
+        let keyring = Keyring { cluster: "zoo".to_owned(), first_key: [key; 32], ..Keyring::default() };
+        Repository::new(stores, location, &LiveKeyring::new(keyring), Scope::new([1; 32]), Arc::new(InlinePool))
     }
 
     async fn owners(repository: &Repository) -> BackupResult<Owners> {

@@ -72,7 +72,7 @@ impl Control {
 
     fn view(&self) -> ControlView {
         static PREPARED: LazyLock<Prepared> = LazyLock::new(Prepared::default);
-        let ring = Keyring { ring_keys: [(1, [7; 32])].into(), ..Keyring::default() };
+        let ring = Keyring { first_key: [7; 32], ..Keyring::default() };
         ControlView::of(&self.state, &ring, &PREPARED).expect("it loads")
     }
 

@@ -34,7 +34,7 @@ spec:
             - name: verify
               image: {{ include "nethical.image" . }}
               imagePullPolicy: {{ .Values.image.pullPolicy }}
-              args: [backup, verify, --config, /etc/nethical/config.toml]
+              args: [backup, verify, --config, /etc/nethical/config.toml, --recovery-key, /etc/nethical/recovery-key]
               env:
                 - { name: TMPDIR, value: /scratch }
                 {{- include "nethical.settings" . | trim | nindent 16 }}
@@ -50,13 +50,13 @@ spec:
                 {{- toYaml . | nindent 16 }}
                 {{- end }}
           volumes:
-            # The configuration and keys of the first node.
+            # The configuration and keys of the first node, and the recovery key, which nodes do not mount.
             - name: files
               secret:
                 secretName: {{ include "nethical.secret" . }}
                 defaultMode: 0440
                 items:
-                  {{- range list "config.toml" "kek" "keyring" }}
+                  {{- range list "config.toml" "kek" "keyring" "recovery-key" }}
                   - { key: {{ . }}, path: {{ . }} }
                   {{- end }}
             - name: scratch

@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair, SanType};
 use rustls_pki_types::{PrivateKeyDer, ServerName};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -28,12 +28,12 @@ fn identity(ca: &Ca) -> Identity {
 }
 
 fn authorities(ca: &Ca) -> Vec<CertificateDer<'static>> {
-    load_certificates(&ca.cert_pem).expect("own PEM")
+    load_certificates(&ca.0.cert_pem).expect("own PEM")
 }
 
 /// Issues a SPIFFE-style client certificate that has `uri` as its only name.
 fn workload(ca: &Ca, uri: &str) -> Own {
-    let issuer = Issuer::from_ca_cert_pem(&ca.cert_pem, KeyPair::from_pem(&ca.key_pem).expect("own PEM"));
+    let issuer = ca.issuer();
     let key = KeyPair::generate().expect("a key");
     let mut params = CertificateParams::default();
     params.subject_alt_names = vec![SanType::URI(uri.try_into().expect("ASCII"))];

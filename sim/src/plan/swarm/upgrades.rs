@@ -1,4 +1,4 @@
-//! Adds frequent checksums and a rolling upgrade to a plan.
+//! Adds frequent checksums, rotations of the master key and a rolling upgrade to a plan.
 //!
 //! This module uses a separate random number generator, so it does not change the rest of a seed's
 //! plan.
@@ -24,6 +24,11 @@ pub(super) fn draw(plan: &mut Plan) {
     }
     let mut rng = rng::fork(plan.seed, "upgrades");
     plan.knobs.insert("checksum.every-ms".to_owned(), rng.random_range(2_000..10_000));
+    for _ in 0..rng.random_range(0..3) {
+        let at_ms = rng.random_range(BOOTSTRAPPED_BY_MS..plan.length_ms - CALM.as_millis() as u64);
+        plan.work.orders.push(AdminOp { at_ms, order: AdminOpKind::RotateMasterKey });
+    }
+    plan.work.orders.sort_by_key(|order| order.at_ms);
 
     // No other node may stop while a replica has lost its data, or during the outage at the end of a
     // plan with homes.

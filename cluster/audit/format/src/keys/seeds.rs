@@ -15,7 +15,7 @@
 //! u32  lowest generation of the cluster's key that the node still accepts
 //! ```
 
-use super::{KEY_BYTES, Keyring, TenantKeys};
+use super::{KEY_BYTES, Keyring};
 use crate::field::{Field, layout, put};
 use crate::keys::key_slot::Kind;
 use crate::reader::Reader;
@@ -121,17 +121,15 @@ impl Seeds {
     }
 }
 
-/// Derives the key that encrypts the seeds file. Returns `None` if the keyring has no
-/// key-encryption key.
-pub fn at_rest(keyring: &Keyring) -> Option<[u8; KEY_BYTES]> {
-    let (_, ring_key) = keyring.ring_keys.last_key_value()?;
-    Some(TenantKeys::new(ring_key).derive(AT_REST, b""))
+/// Derives the key that encrypts the seeds file.
+pub fn at_rest(keyring: &Keyring) -> [u8; KEY_BYTES] {
+    keyring.local_key(AT_REST)
 }
 
 /// Returns the contents of the valid slot with the highest sequence number, or `None` if neither
 /// slot is valid.
 pub fn newest(slots: &[Vec<u8>], keyring: &Keyring) -> Option<Seeds> {
-    let at_rest = at_rest(keyring)?;
+    let at_rest = at_rest(keyring);
     let whole = slots.iter().filter_map(|bytes| crate::keys::key_slot::open(KIND, bytes, &at_rest));
     let newest = whole.max_by_key(|(_, sequence)| *sequence);
     newest.and_then(|(contents, _)| Seeds::decode(&contents))
@@ -165,8 +163,8 @@ mod tests {
 
     #[test]
     fn the_newer_intact_slot_is_used_and_a_torn_slot_is_ignored() {
-        let keyring = Keyring { ring_keys: [(1, [8; 32])].into(), ..Keyring::default() };
-        let at_rest = at_rest(&keyring).expect("a key-encryption key");
+        let keyring = Keyring { first_key: [8; 32], ..Keyring::default() };
+        let at_rest = at_rest(&keyring);
         let old = Seeds::default();
         let new = seeds();
         let slots = [

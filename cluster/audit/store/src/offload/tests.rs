@@ -209,7 +209,7 @@ async fn a_text_search_downloads_a_segment_only_if_its_text_index_has_a_match() 
     let (disk, store, backup) = offloaded().await;
     let clock: &dyn Clock = &backup.clock;
     let tenant = KeyedId([1; 16]);
-    let keyring = Keyring { ring_keys: [(1, [1; 32])].into(), ..Keyring::default() };
+    let keyring = Keyring { first_key: [1; 32], ..Keyring::default() };
     let disk: Arc<dyn Disk> = disk;
     let pool: Arc<dyn nethical_env::BlockingPool> = Arc::new(InlinePool);
     let texts = TextIndexes::open(disk, pool, Scope::new([2; 32]), &keyring, NodeId(1)).await.expect("it opens");

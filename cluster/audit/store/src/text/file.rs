@@ -25,8 +25,8 @@ use bytes::Bytes;
 use lru::LruCache;
 use parking_lot::Mutex;
 
+use nethical_audit::keys::Keyring;
 use nethical_audit::keys::key_slot::{self, Kind};
-use nethical_audit::keys::{Keyring, TenantKeys};
 use nethical_audit::reader::Reader;
 use nethical_env;
 use nethical_env::{BlockingPool, Clock, Disk, Scope, run_blocking};
@@ -102,7 +102,7 @@ impl TextIndexes {
         keyring: &Keyring,
         node: NodeId,
     ) -> io::Result<Self> {
-        let at_rest = at_rest(keyring, node)?;
+        let at_rest = at_rest(keyring, node);
         disk.create_dir(DIR).await?;
         let (known, states, files) = Default::default();
         let opened = Mutex::new(LruCache::unbounded());
@@ -359,7 +359,7 @@ impl TextIndexes {
     /// # Errors
     /// Fails on a disk I/O error or if the keyring has no key-encryption key.
     pub async fn remembered(disk: &dyn Disk, keyring: &Keyring, node: NodeId) -> io::Result<Vec<(LogId, Vec<u8>)>> {
-        let at_rest = at_rest(keyring, node)?;
+        let at_rest = at_rest(keyring, node);
         let mut found = Vec::new();
         for name in disk.list(DIR).await? {
             let Some((log, _)) = key_of(name.trim_end_matches(".tmp")) else { continue };
@@ -371,10 +371,8 @@ impl TextIndexes {
     }
 }
 
-fn at_rest(keyring: &Keyring, node: NodeId) -> io::Result<[u8; 32]> {
-    let ring_key = keyring.ring_keys.last_key_value().map(|(_, key)| key);
-    let ring_key = ring_key.ok_or_else(|| io::Error::other("the keyring has no key-encryption key"))?;
-    Ok(TenantKeys::new(ring_key).derive(AT_REST, &node.0.to_le_bytes()))
+fn at_rest(keyring: &Keyring, node: NodeId) -> [u8; 32] {
+    keyring.local_key(&[AT_REST, &node.0.to_le_bytes()].concat())
 }
 
 fn name_of((log, first): FileKey) -> String {
@@ -441,7 +439,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_new_replica_does_not_inherit_the_completed_erasures_of_a_deleted_one() {
-        let keyring = Keyring { ring_keys: [(1, [1; 32])].into(), ..Keyring::default() };
+        let keyring = Keyring { first_key: [1; 32], ..Keyring::default() };
         let disk = Arc::new(MemoryDisk::new());
         let texts = TextIndexes::open(disk, Arc::new(InlinePool), Scope::new([2; 32]), &keyring, NodeId(1)).await;
         let texts = texts.expect("it opens");

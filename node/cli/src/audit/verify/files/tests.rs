@@ -1,7 +1,5 @@
 //! Tests offline verification on directories that have the layout of a development cluster.
 
-use std::collections::BTreeMap;
-
 use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::keys::key_slot;
 use nethical_audit::leaf::{LeafEvent, LeafV1};
@@ -39,11 +37,11 @@ fn segment(cluster: &str, leaves: u64, term: u64) -> Vec<u8> {
 /// Creates a cluster directory with one node for each of the given segments.
 fn cluster(segments: &[Vec<u8>]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let keyring = Keyring { cluster: "demo".into(), ring_keys: BTreeMap::from([(1, [5; 32])]), ..Keyring::default() };
+    let keyring = Keyring { cluster: "demo".into(), first_key: [5; 32], ..Keyring::default() };
     let public = *Signer::from_seed("any", &[9; 32]).expect("a good name").verifier_key().public();
     let published = Generations(vec![Generation { number: 1, public, since_leaf: 0, until_leaf: None }]);
     let contents = seeds::Seeds { published, ..seeds::Seeds::default() }.encode();
-    let slot = key_slot::seal(seeds::KIND, 1, &seeds::at_rest(&keyring).expect("a key"), [2; 12], &contents);
+    let slot = key_slot::seal(seeds::KIND, 1, &seeds::at_rest(&keyring), [2; 12], &contents);
     for (index, bytes) in segments.iter().enumerate() {
         let node = dir.path().join(format!("node-{}", index + 1));
         let audit = node.join("data/audit/3");

@@ -1,0 +1,97 @@
+//! Follows docs/operations/stolen-node.md with real nodes, and checks what the stolen files can still do.
+
+use serde_json::Value;
+
+use nethical_tests::machines::Machines;
+
+const HEALTHY: &str = r#""condition": "healthy""#;
+
+fn variables(name: &str, host: &str) -> String {
+    format!("NETHICAL_NODE_DATA_DIR={name} NETHICAL_NODE_HOST={host} NETHICAL_NODE_REGION=eu-west-1")
+}
+
+fn assert_refused(machines: &Machines, line: &str, reason: &str) {
+    let (code, printed) = machines.run(line);
+    assert!(code != 0 && printed.contains(reason), "{line}: {code}: {printed}");
+}
+
+#[test]
+fn after_the_runbook_a_stolen_node_opens_no_new_backup_and_authenticates_nowhere() {
+    let mut machines = Machines::take();
+    let hosts: Vec<String> = (0..6).map(|_| Machines::new_host()).collect();
+    let init = "nethical init zoo --name zoo --region eu-west-1 --backup $PWD/store";
+    machines.ok(&format!("mkdir store && {init} --host {}", hosts[..3].join(",")));
+    machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());
+    machines.set("NETHICAL_ENDPOINT", format!("http://{}:8000", hosts[0]));
+    machines.start("zoo", &[1, 2, 3]);
+    machines.until("nethical status -o json", HEALTHY);
+    machines.ok("nethical tenant put shop && nethical node token create --region eu-west-1 >old-token");
+    machines.until("nethical backup status --wait && echo saved", "saved");
+
+    // The thief has the node's files, the join token and even the recovery key.
+    machines.kill("zoo/node-3");
+    machines.ok("mkdir thief && cp -r zoo/node-3 zoo/recovery-key old-token thief");
+    let thief_verifies = "nethical backup verify --config thief/node-3/config.toml";
+    machines.ok(thief_verifies);
+    assert_refused(&machines, "nethical cluster rotate-keys --new-recovery-key new-key", "node 3 is unreachable");
+    assert!(!machines.path("new-key").exists(), "a refused key must not be mistaken for the real one");
+
+    let load = "nethical load --tenant shop --rps 50 --duration 5 --protocol quic --ca thief/node-3/ca.pem -o json";
+    machines.spawn("load", &format!("until [ -e stop ]; do {load} >>load.json 2>load.err; done; echo done >stop"));
+    let join = |token: &str| format!("NETHICAL_JOIN_ADDRESS={} NETHICAL_JOIN_TOKEN=$(cat {token})", hosts[0]);
+    machines.start_with("n4", &format!("{} {}", variables("n4", &hosts[3]), join("old-token")));
+    machines.until("nethical node forget 3 && echo removed", "removed");
+    machines
+        .until("nethical cluster rotate-keys --new-ca new-ca.pem --new-recovery-key new-key", "a restore now needs");
+    machines.until("nethical node token create --region eu-west-1 >token && echo confirmed", "confirmed");
+    machines.start_with("n5", &format!("{} {}", variables("n5", &hosts[4]), join("token")));
+    machines.until(&format!("nethical tenant list --endpoint http://{}:8000", hosts[4]), "shop");
+    machines.ok("nethical tenant put later && nethical audit key rotate --now && touch stop");
+    machines.until("cat stop", "done");
+    let reports = machines.ok("cat load.json");
+    let reports: Vec<Value> = serde_json::Deserializer::from_str(&reports).into_iter().flatten().collect();
+    assert!(!reports.is_empty() && reports.iter().all(|report| report["errors"] == 0), "{reports:?}");
+
+    machines.ok("nethical backup status --wait && cmp new-ca.pem zoo/node-1/ca.pem && cmp new-ca.pem n5/ca.pem");
+    machines.load("--tenant later --rps 20 --duration 1 --protocol quic --ca new-ca.pem");
+    assert_refused(&machines, thief_verifies, "is not in this keyring");
+    let rejoin = format!("env {} {} \"$BINARY\" node", variables("n6", &hosts[5]), join("thief/old-token"));
+    assert_refused(&machines, &rejoin, "before the CA was replaced");
+    let (code, printed) = machines.run("timeout 60 \"$BINARY\" node --config thief/node-3/config.toml");
+    assert_eq!(code, 3, "{printed}");
+
+    let with_saved_key = "nethical backup verify --config zoo/node-1/config.toml";
+    assert_refused(&machines, with_saved_key, "needs the current recovery key");
+
+    // A keyring from before the rotation and the new recovery key are enough for a restore.
+    machines.ok(&format!("{thief_verifies} --recovery-key new-key"));
+    machines.kill("zoo");
+    machines.kill("n4");
+    machines.kill("n5");
+    machines.ok(&format!(
+        "mv new-key thief/recovery-key && nethical init new --restore $PWD/store --cluster thief --region eu-west-1 --host {}",
+        hosts[4]
+    ));
+    machines.start("new", &[1]);
+    machines.until(&format!("nethical tenant list --endpoint http://{}:8000", hosts[4]), "later");
+    machines.ok("cmp new-ca.pem new/ca/ca.pem && cmp thief/recovery-key new/recovery-key");
+}
+
+#[test]
+fn a_rotation_does_not_succeed_until_the_new_keys_are_in_the_backup() {
+    let mut machines = Machines::take();
+    let host = Machines::new_host();
+    machines.ok(&format!(
+        "mkdir store && nethical init zoo --name zoo --region eu-west-1 --backup $PWD/store --host {host}"
+    ));
+    machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());
+    machines.set("NETHICAL_ENDPOINT", format!("http://{host}:8000"));
+    machines.start("zoo", &[1]);
+    machines.until("nethical backup status --wait && echo saved", "saved");
+
+    machines.ok("mv store away && touch store");
+    assert_refused(&machines, "nethical cluster rotate-keys --new-recovery-key new-key", "keep all recovery keys");
+    machines.ok("rm store && mv away store && nethical cluster rotate-keys");
+    machines.kill("zoo");
+    machines.ok("nethical backup verify --config zoo/node-1/config.toml --recovery-key new-key");
+}
