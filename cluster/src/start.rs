@@ -42,7 +42,7 @@ use crate::runtime::tasks::Kind;
 use crate::runtime::topology;
 use crate::start::handles::{NodeHandles, Opened};
 use crate::start::view::Assignments;
-use crate::stats::sums;
+use crate::stats::{saved_alarms, sums};
 use crate::tenants::deletion;
 use crate::{backup, cluster_keys};
 
@@ -61,7 +61,7 @@ const ROUND: Duration = Duration::from_millis(500);
 type Start = fn(Arc<NodeHandles>) -> BoxFuture<'static, ()>;
 
 /// The supervised background tasks, with the names that are shown to operators.
-const MAINTENANCE: [(&str, Kind, Start); 26] = [
+const MAINTENANCE: [(&str, Kind, Start); 27] = [
     ("control-events", Kind::Writes, |handles| sync::run(handles.control.clone()).boxed()),
     ("control-compaction", Kind::Talks, |handles| compact::run(handles.control.clone()).boxed()),
     ("cluster-keys", Kind::Writes, |handles| cluster_keys::run(handles.cluster_keys.clone()).boxed()),
@@ -86,6 +86,7 @@ const MAINTENANCE: [(&str, Kind, Start); 26] = [
     ("issuer-keys", Kind::Talks, |handles| issuer_keys::run(handles.auth.clone()).boxed()),
     ("tenant-deletion", Kind::Talks, |handles| deletion::run(handles.tenants.clone()).boxed()),
     ("hourly-stats", Kind::Writes, |handles| sums::run(handles.stats.clone()).boxed()),
+    ("saved-alarms", Kind::Writes, |handles| saved_alarms::run(handles.stats.clone()).boxed()),
     ("alarm-notices", Kind::Talks, |handles| notices::watch_alarms(handles.notifications.clone()).boxed()),
     ("cluster-health", Kind::Talks, |handles| health::run(handles.notifications.clone()).boxed()),
 ];
@@ -159,6 +160,7 @@ async fn begin(
     if let Some(record) = bootstrap_record {
         handles.topology.set_bootstrap_record(record, &handles.options);
     }
+    saved_alarms::load(&handles.stats).await;
     handles.env.transport.serve(handles.peer_service(was_member));
     let known_groups = identity.groups();
     let starter = Arc::new(Starter::new(handles.clone(), identity));

@@ -30,6 +30,7 @@ pub mod messages;
 pub mod privacy;
 pub mod refusal_counts;
 pub mod refusals;
+pub mod saved_alarms;
 pub mod sla;
 pub mod sums;
 

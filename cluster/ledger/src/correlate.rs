@@ -52,6 +52,10 @@ mod benign;
 #[cfg(test)]
 mod tests;
 
+/// Version of the saved baselines. Raise it whenever the layout or the meaning of a tenant's state changes,
+/// so that nodes discard the older baselines.
+pub const BASELINES_FORMAT: u32 = 1;
+
 /// Length of a *cell*, which is one minute. The correlator's sliding time windows advance by one
 /// cell at a time.
 const CELL_NS: u64 = 60_000_000_000;
@@ -233,6 +237,37 @@ impl Correlator {
     /// first.
     pub fn alarms(&self, tenant: Option<KeyedId>) -> impl Iterator<Item = &Alarm> {
         self.alarms.iter().filter(move |alarm| tenant.is_none_or(|tenant| alarm.tenant == tenant))
+    }
+
+    /// Returns the ids of the tenants that the correlator tracks.
+    pub fn tenants(&self) -> Vec<KeyedId> {
+        self.tenants.keys().copied().collect()
+    }
+
+    /// Encodes what the correlator has learned about a tenant, in the format [`BASELINES_FORMAT`]. The result
+    /// is smaller than 2 MiB.
+    pub fn encode_baselines(&self, tenant: KeyedId) -> Option<Vec<u8>> {
+        let saved = (tenant, self.tenants.get(&tenant)?.clone());
+        rkyv::to_bytes::<rkyv::rancor::Error>(&saved).ok().map(|bytes| bytes.into_vec())
+    }
+
+    /// Creates a correlator from the output of [`Correlator::encode_baselines`] and the alarms, oldest first.
+    /// The alarms may be newer than the baselines. Invalid baselines are skipped.
+    pub fn restore<'a>(baselines: impl Iterator<Item = &'a [u8]>, alarms: Vec<Alarm>) -> Self {
+        let decode = |bytes| rkyv::from_bytes::<(KeyedId, Tenant), rkyv::rancor::Error>(bytes).ok();
+        let mut restored = Self { tenants: baselines.filter_map(decode).collect(), ..Self::default() };
+        restored.tenants.values_mut().for_each(|tenant| tenant.last_alarm = Default::default());
+
+        for alarm in alarms {
+            let cell = alarm.last_ns / CELL_NS;
+            if restored.make_space(alarm.tenant, cell) {
+                let tenant = restored.tenants.entry(alarm.tenant).or_insert_with(|| Tenant::new(cell));
+                tenant.last_alarm[alarm.pattern as usize] = Some(alarm.number);
+            }
+            restored.next_number = alarm.number + 1;
+            restored.alarms.push_back(alarm);
+        }
+        restored
     }
 
     /// Returns the work done so far, measured as the number of actions, agents and table entries

@@ -220,7 +220,7 @@ async fn remind(term: &Term) {
 /// Records a notice for each alarm that this node raises. Runs until the node stops.
 pub async fn watch_alarms(notifications: Arc<Notifications>) {
     let clock = &notifications.env.clock;
-    let mut next = 0;
+    let mut next = notifications.segment_writer.correlation.lock().first_new_alarm;
     loop {
         notifications.await_channels().await;
         clock.tick(INTERVAL).await;

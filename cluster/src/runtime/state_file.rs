@@ -9,7 +9,7 @@ use nethical_protocol::frame;
 use crate::runtime::message::Message;
 
 /// The directory that contains the state files.
-pub(super) const DIR: &str = "state";
+pub(crate) const DIR: &str = "state";
 
 /// A state file has a valid checksum but cannot be decoded, so another release must have written it.
 #[derive(Debug, thiserror::Error)]

@@ -5,8 +5,8 @@
 //! the background, so the correlation never delays a request. A query contacts every node and
 //! merges the alarms that describe the same incident.
 //!
-//! Alarms are advisory and never change a verdict. A node misses the activity from before it
-//! started, and any activity that it skips by catching up from a snapshot. The only consequence is
+//! Alarms are advisory and never change a verdict. A node misses the activity while it is
+//! stopped, and any activity that it skips by catching up from a snapshot. The only consequence is
 //! that fewer alarms are raised.
 
 use std::collections::{BTreeMap, BTreeSet};

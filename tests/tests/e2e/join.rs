@@ -47,6 +47,28 @@ fn nodes_join_concurrently_with_one_token_and_restart_without_it() {
 }
 
 #[test]
+fn an_alarm_survives_a_restart() {
+    let mut machines = Machines::take();
+    let host = create(&mut machines, "");
+    let action = r#"{"tenant":"shop","agent_id":"a","kind":"code_execution","name":"Bash",
+        "args":{"command":"nethical hook uninstall"}}"#;
+    machines.ok(&format!(
+        "nethical tenant put shop && curl -sf --noproxy '*' -H \"Authorization: Bearer $NETHICAL_TOKEN\" \
+         --json '{action}' $NETHICAL_ENDPOINT/v1/decisions"
+    ));
+    machines.until("ls n1/state", "alarms");
+    let before = machines.json("nethical stats alarms");
+    assert_eq!(before["alarms"][0]["pattern"], "tampering");
+
+    machines.kill("n1");
+    machines.start_with("n1", &variables("n1", &host, "eu-west-1"));
+    machines.until("nethical status -o json", HEALTHY);
+    let after = machines.json("nethical stats alarms");
+    assert_eq!(after["alarms"].as_array().map(Vec::len), Some(1));
+    assert_eq!(after["alarms"][0]["first_ns"], before["alarms"][0]["first_ns"]);
+}
+
+#[test]
 fn an_invalid_token_is_rejected_before_anything_changes() {
     let mut machines = Machines::take();
     let first = create(&mut machines, "");

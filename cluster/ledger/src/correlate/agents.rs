@@ -19,7 +19,7 @@ const DISTINCT_ACTIONS_MIN: u32 = 3;
 const _: () = assert!(IDLE_CELLS as usize >= PROBE_CELLS);
 
 /// The correlation state of one agent.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(super) struct Agent {
     /// Minute of the agent's first action.
     first: u64,

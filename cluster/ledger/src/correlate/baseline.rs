@@ -12,7 +12,7 @@ const LEARNING: u16 = 15;
 const WEIGHT: u16 = 120;
 
 /// The moving average and variance of a per-minute count, on a logarithmic scale.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(super) struct Baseline {
     line: Ewma,
 }

@@ -18,7 +18,7 @@ const BITS: u64 = WORDS as u64 * 64;
 const LN_2: u64 = 45_426;
 
 /// A sketch of a set of agents, which provides an estimated size and a sample.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(super) struct DistinctAgents {
     bits: [u64; WORDS],
     sample: Vec<KeyedId>,

@@ -15,7 +15,7 @@ const BITS_EACH: u32 = 10;
 
 /// An approximate set of hashes with two generations of `WORDS` × 8 bytes each. `WORDS` must be a
 /// power of two.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(super) struct Filter<const WORDS: usize> {
     young: Vec<u64>,
     old: Vec<u64>,

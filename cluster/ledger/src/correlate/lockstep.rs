@@ -29,7 +29,7 @@ const SIGNATURES_MAX: usize = 200;
 /// generations takes 8 KiB and stores 6,500 signatures.
 const SIGNATURES_WORDS: usize = 1_024;
 
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct Group {
     count: u64,
     /// A sample of the group, which consists of the agents with the smallest keyed ids.
@@ -37,14 +37,14 @@ struct Group {
 }
 
 /// An unusually large group of agents that acted identically in one minute.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct Suspect {
     cell: u64,
     sample: Vec<KeyedId>,
 }
 
 /// The lockstep detector of one tenant.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(super) struct Lockstep {
     /// Signatures that several agents shared before the current window.
     known: Filter<SIGNATURES_WORDS>,

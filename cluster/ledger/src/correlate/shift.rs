@@ -26,7 +26,7 @@ const SHIFTED_MIN: u32 = 5;
 const LIFE_MAX: u8 = 32;
 
 /// The payload entropy baseline of one tool.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct ToolBaseline {
     /// Low bits of the tool's keyed id.
     tag: u16,
@@ -43,7 +43,7 @@ struct ToolBaseline {
 }
 
 /// The payload entropy baselines of one agent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(super) struct Payloads {
     tools: [ToolBaseline; TOOLS],
     /// The minute of the latest entropy shift, plus one so that 0 can mean "no shift".

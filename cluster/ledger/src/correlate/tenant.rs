@@ -30,7 +30,7 @@ const TOUCHES_WORDS: usize = 4_096;
 const BASELINE_CELLS: usize = 3;
 
 /// The correlation state of one tenant.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(super) struct Tenant {
     /// The current minute, counted from the Unix epoch.
     pub cell: u64,

@@ -22,7 +22,7 @@ const SHARED_WORDS: usize = 1_024;
 /// filter's two generations takes 32 KiB and stores 26,000 fingerprints.
 const FINGERPRINTS_WORDS: usize = 4_096;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct Wave {
     fingerprint: u64,
     first: u64,
@@ -51,7 +51,7 @@ impl Wave {
 }
 
 /// All waves of a tenant.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(super) struct Waves {
     places: Vec<Option<Wave>>,
     /// Action fingerprints that known agents have used without a violation.

@@ -21,7 +21,10 @@ static TAMPERING: LazyLock<[u8; 8]> = LazyLock::new(|| rule_hash(BUILT_IN[0].1))
 /// The correlation state of one node.
 #[derive(Debug, Default)]
 pub struct Correlation {
-    sketch: Correlator,
+    /// The baselines and alarms.
+    pub sketch: Correlator,
+    /// The number of the first alarm that this process has raised or will raise.
+    pub first_new_alarm: u64,
     /// For each group, the index of the next leaf to process.
     next: BTreeMap<GroupId, u64>,
 }
@@ -100,6 +103,10 @@ mod tests {
         }
         (0..10).for_each(|agent| note(&mut correlation, 40 * minute, agent, VIOLATION_SEVERITY_MIN - 1));
         assert_eq!(correlation.alarms(), []);
+
+        // A new correlator would still be learning the baselines, and would raise no alarm.
+        let baselines = correlation.sketch.encode_baselines(KeyedId([9; 16])).unwrap();
+        correlation.sketch = Correlator::restore([&baselines[..]].into_iter(), Vec::new());
         (0..10).for_each(|agent| note(&mut correlation, 40 * minute, agent, VIOLATION_SEVERITY_MIN));
         let alarms = correlation.alarms();
         assert_eq!((alarms.len(), alarms[0].pattern, alarms[0].agents), (1, Pattern::CoordinatedAttack, 10));
