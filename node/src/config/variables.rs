@@ -82,7 +82,11 @@ impl Content {
     /// in `WITHOUT_EFFECT`. All other variables belong to other programs and are ignored.
     pub fn add_environment(&mut self, variables: &[(String, String)]) {
         self.add_otel(variables);
-        for (name, value) in variables {
+        // The order of the environment is arbitrary. An alias wins, because only a user sets it, whereas the
+        // container image sets the data directory under its own name.
+        let (aliases, others): (Vec<_>, Vec<_>) =
+            variables.iter().partition(|(name, _)| look_up(ALIASES, name).is_some());
+        for (name, value) in others.into_iter().chain(aliases) {
             if name.starts_with("NETHICAL_") || look_up(WITHOUT_EFFECT, name).is_some() {
                 self.add_variable(name, value, Origin::named(format!("${name}")));
             }
@@ -198,6 +202,18 @@ mod tests {
                     assert_eq!(problem.message, format!("{name} has no effect: {reason}"));
                 }
             }
+        }
+    }
+
+    #[test]
+    fn an_alias_overrides_its_setting_in_any_order() {
+        let mut variables = [("NETHICAL_STORAGE_DIR", "/mounted"), ("NETHICAL_NODE_DATA_DIR", "/image")]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
+        for _ in 0..2 {
+            let mut content = Content::default();
+            content.add_environment(&variables);
+            assert_eq!(content.settings.last().map(|setting| setting.value.as_str()), Some("/mounted"));
+            variables.reverse();
         }
     }
 
