@@ -100,7 +100,7 @@ pub struct LoadArgs {
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Write one row per action to this CSV file.
-    #[arg(long, value_name = "FILE.csv")]
+    #[arg(long, alias = "output", value_name = "FILE.csv")]
     out: Option<PathBuf>,
     /// Record all requests and responses in this file, so that `nethical audit compare` can check
     /// them against the audit trail.
@@ -337,7 +337,12 @@ fn report(driven: LoadResult, target_rps: f64) -> LoadReport {
 }
 
 /// Runs the command.
-pub async fn run(args: LoadArgs, format: Format) -> anyhow::Result<()> {
+pub async fn run(mut args: LoadArgs, format: Format) -> anyhow::Result<()> {
+    // The load generator of V1B3hR/nethical takes the URL of its route instead of the node's URL.
+    for endpoint in &mut args.target.endpoint {
+        endpoint.truncate(endpoint.trim_end_matches("/process_action").len());
+    }
+
     let notes = LoadFiles {
         journal: args.journal.as_deref().map(Journal::create).transpose()?,
         rows: args.out.as_deref().map(Rows::create).transpose()?,
