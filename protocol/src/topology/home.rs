@@ -317,10 +317,9 @@ impl Topology {
         }
         Err(format!(
             "the residency of home {} allows fewer than {FAILURE_DOMAINS_MIN} nodes, so the loss of one node would \
-             stop its agents and could lose their records; add nodes in {}, or accept the risk with \
-             --allow-unreplicated in `nethical cluster home create` or `nethical cluster home set`",
-            spec.name,
-            spec.residency.join(" or ")
+             stop its agents and could lose their records; add nodes within that residency, or accept the risk \
+             with --allow-unreplicated in `nethical cluster home create` or `nethical cluster home set`",
+            spec.name
         ))
     }
 
