@@ -1,4 +1,4 @@
-# Builds a minimal image with the nethical binary and the Kubernetes operator.
+# Builds a minimal image with the nethical binary, its two test suites and the Kubernetes operator.
 # Run this from the repository root:
 #     docker build -f deploy/Dockerfile -t nethical .
 FROM node:22-bookworm-slim AS node
@@ -12,6 +12,8 @@ COPY . .
 # Generate the command reference, which the binary also embeds.
 RUN cargo run --locked --package nethical-node --example commands
 RUN cargo build --profile dist --locked --no-default-features && strip target/dist/nethical
+RUN cargo build --profile dist --locked --package nethical-chaos && strip target/dist/nethical-chaos
+RUN cargo build --profile dist --locked --package nethical-sim --features probes && strip target/dist/nethical-sim
 RUN cargo install --locked --path deploy/operator --root /opt/operator && strip /opt/operator/bin/nethical-operator
 
 FROM debian:bookworm-slim
@@ -19,7 +21,7 @@ FROM debian:bookworm-slim
 # notification receivers.
 RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
 RUN useradd --system --uid 10001 --home-dir /var/lib/nethical --create-home nethical
-COPY --from=build /src/target/dist/nethical /usr/local/bin/nethical
+COPY --from=build /src/target/dist/nethical /src/target/dist/nethical-chaos /src/target/dist/nethical-sim /usr/local/bin/
 COPY --from=build /opt/operator/bin/nethical-operator /usr/local/bin/nethical-operator
 COPY config /usr/share/nethical/config
 USER nethical

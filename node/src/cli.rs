@@ -19,12 +19,13 @@ pub mod hook;
 pub mod init;
 pub mod node;
 pub mod preview;
+mod suite;
 
 /// The headings of `nethical --help`, each with its commands.
 const HELP_GROUPS: [(&str, &[&str]); 3] = [
     ("Get started", &["demo", "dev", "status", "console", "hook", "doctor", "guard", "submit"]),
     ("Govern", &["policy", "limit", "approval", "agent", "hold", "channel", "tenant", "stats", "audit"]),
-    ("Operate", &["init", "node", "cluster", "key", "auth", "backup", "config", "load"]),
+    ("Operate", &["init", "node", "cluster", "key", "auth", "backup", "config", "load", "chaos", "sim"]),
 ];
 
 /// Authorize, limit and audit the actions of AI agents.
@@ -62,6 +63,12 @@ enum Command {
     /// Check or print configuration, or generate shell completions.
     #[command(subcommand)]
     Config(config::ConfigCommand),
+    /// Inject faults into a test cluster on this host, and write a report.
+    #[command(after_help = "Examples:\n  nethical chaos plans\n  nethical chaos run --plan kill-leaders --minutes 5")]
+    Chaos(suite::SuiteArgs),
+    /// Test partitions and failover in a deterministic simulation.
+    #[command(after_help = "Examples:\n  nethical sim run --seed 42 --html run.html\n  nethical sim fuzz --seeds 100")]
+    Sim(suite::SuiteArgs),
 }
 
 /// Returns the clap definition of the command line. A custom help template groups the commands by
@@ -70,7 +77,7 @@ pub fn definition() -> clap::Command {
     let root = Cli::command();
     let header = *root.get_styles().get_header();
     let literal = *root.get_styles().get_literal();
-    let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+    let mut template = "{about}\n{usage-heading} {usage}\n".to_owned();
     for (heading, names) in HELP_GROUPS {
         template += &format!("\n{header}{heading}:{header:#}\n");
         for command in names.iter().filter_map(|name| root.find_subcommand(*name)) {
@@ -90,6 +97,8 @@ impl Cli {
             Command::Init(args) => init::run(args, format),
             Command::Backup(command) => block_on(backup::run(command, format)),
             Command::Config(command) => config::run(command, format),
+            Command::Chaos(args) => suite::run("nethical-chaos", args, format),
+            Command::Sim(args) => suite::run("nethical-sim", args, format),
             Command::Dev(args) => block_on(dev::run(args, format)),
             Command::Demo(args) => block_on(demo::run(args, format)),
             Command::Hook(command) => hook::run(command, format),

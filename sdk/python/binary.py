@@ -9,14 +9,19 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 
 class BinaryHook(BuildHookInterface):  # type: ignore[type-arg]
-    """Adds the binary at the path in `NETHICAL_BINARY` to the wheel, and sets the wheel's platform tag."""
+    """Adds the binary at the path in `NETHICAL_BINARY` and the suites beside it, and sets the platform tag."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Configure the wheel. Without a binary, the wheel is pure Python and runs on any platform."""
         binary = os.environ.get("NETHICAL_BINARY")
         if binary and self.target_name == "wheel" and version == "standard":
             build_data["pure_python"] = False
-            build_data["shared_scripts"] = {os.path.abspath(binary): "nethical"}
+            scripts = {os.path.abspath(binary): "nethical"}
+            for suite in ("nethical-chaos", "nethical-sim"):
+                path = os.path.join(os.path.dirname(os.path.abspath(binary)), suite)
+                if os.path.exists(path):
+                    scripts[path] = suite
+            build_data["shared_scripts"] = scripts
             build_data["tag"] = f"py3-none-{_platform()}"
 
 

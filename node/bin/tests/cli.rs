@@ -32,7 +32,8 @@ fn leaves(path: &[&str], found: &mut Vec<(String, String)>) {
     if below.is_empty() {
         found.push((path.join(" "), text));
     }
-    for name in &below {
+    // The suites are separate programs with their own help, and may not be built.
+    for name in below.iter().filter(|name| !path.is_empty() || !["chaos", "sim"].contains(&name.as_str())) {
         leaves(&[path, &[name.as_str()]].concat(), found);
     }
 }

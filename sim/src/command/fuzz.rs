@@ -18,6 +18,9 @@ use nethical_sim::runner;
 
 use crate::{FuzzArguments, Output};
 
+/// Number of runs between two lines of progress output.
+const RUNS_PER_PROGRESS_LINE: u64 = 25;
+
 /// The combined results of a campaign, which runs a range of seeds.
 #[derive(Default, Serialize)]
 pub struct Campaign {
@@ -144,6 +147,10 @@ pub fn sweep(
                 }
             }
             bar.inc(1);
+            // The bar is hidden in a log file or a container without a terminal.
+            if bar.is_hidden() && bar.position().is_multiple_of(RUNS_PER_PROGRESS_LINE) {
+                eprintln!("{} runs done", bar.position());
+            }
         }
     };
     std::thread::scope(|scope| {

@@ -54,6 +54,7 @@ mod sla;
 mod spend;
 mod split;
 mod stolen_node;
+mod suites;
 mod summaries;
 mod tail;
 mod text;
