@@ -111,8 +111,7 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
                 ));
             }
             let spec = IssuerSpec { name, ..body };
-            check_recent_login(&auth, &caller)?;
-            issuers::check(&spec)?;
+            check_issuer(&auth, &caller, &spec)?;
             enforce(&auth, &caller, ControlCommandV1::PutIssuer(spec)).await
         })
         .on(async |auth, caller, RemoveIssuer { name, query: RevokeSpec { keep_children } }| {
@@ -121,6 +120,12 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
             Ok(credentials::revocation(&auth, &cause, ack).await)
         });
     register_blocklist(auth, handlers);
+}
+
+/// Checks what the control group cannot check before an issuer is added or changed.
+pub(crate) fn check_issuer(auth: &Auth, caller: &Caller, spec: &IssuerSpec) -> Result<(), Problem> {
+    check_recent_login(auth, caller)?;
+    issuers::check(spec)
 }
 
 fn register_blocklist(auth: &Arc<Auth>, handlers: &mut Handlers) {

@@ -13,6 +13,7 @@ pub mod auth;
 pub mod backup;
 pub mod checksums;
 pub mod cluster_keys;
+pub mod configuration;
 pub mod control;
 pub mod decide;
 pub mod erasure;

@@ -34,7 +34,7 @@ use crate::runtime::rpc::rpcs;
 use crate::runtime::topology::TopologyWatch;
 
 mod approvals;
-mod channels;
+pub(crate) mod channels;
 pub mod dispatch;
 pub mod event;
 pub mod feed;

@@ -32,7 +32,7 @@ use crate::runtime::topology::TopologyWatch;
 
 pub mod bundles;
 mod draft;
-mod layering;
+pub(crate) mod layering;
 pub mod replay;
 pub mod tenants;
 

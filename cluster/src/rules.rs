@@ -848,6 +848,11 @@ impl Deref for ControlState {
 }
 
 impl ControlState {
+    /// Returns a copy of a configuration on which changes can be tried without committing them.
+    pub(crate) fn trial(config: Config) -> Self {
+        Self { config, ..Self::default() }
+    }
+
     /// Applies a change at the given position in the control group's log. The result is
     /// deterministic, so it is the same on every replica.
     pub fn apply(&mut self, entry: &ChangeV1, position: EventPosition) -> ChangeResult {

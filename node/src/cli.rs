@@ -24,7 +24,7 @@ mod suite;
 /// The headings of `nethical --help`, each with its commands.
 const HELP_GROUPS: [(&str, &[&str]); 3] = [
     ("Get started", &["demo", "dev", "status", "console", "hook", "doctor", "guard", "submit"]),
-    ("Govern", &["policy", "limit", "approval", "agent", "hold", "channel", "tenant", "stats", "audit"]),
+    ("Govern", &["policy", "limit", "approval", "agent", "hold", "channel", "tenant", "apply", "stats", "audit"]),
     ("Operate", &["init", "node", "cluster", "key", "auth", "backup", "config", "load", "chaos", "sim"]),
 ];
 
@@ -85,7 +85,7 @@ pub fn definition() -> clap::Command {
             template += &format!("  {literal}{:<8}{literal:#}  {about}\n", command.get_name());
         }
     }
-    root.help_template(format!("{template}\n{header}Options:{header:#}\n{{options}}"))
+    root.help_template(format!("{template}{header}Options:{header:#}\n{{options}}"))
 }
 
 impl Cli {

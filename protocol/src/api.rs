@@ -12,6 +12,7 @@ mod alarm;
 mod approval;
 mod backup;
 mod channel;
+mod configuration;
 mod credential;
 mod entry;
 mod erasure;
@@ -43,6 +44,7 @@ pub use alarm::*;
 pub use approval::*;
 pub use backup::*;
 pub use channel::*;
+pub use configuration::*;
 pub use credential::*;
 pub use entry::*;
 pub use erasure::*;
@@ -97,5 +99,6 @@ pub fn visit_operations(visitor: &mut impl Visitor) {
     backup::visit(visitor);
     upgrade::visit(visitor);
     master_key::visit(visitor);
+    configuration::visit(visitor);
     status::visit(visitor);
 }

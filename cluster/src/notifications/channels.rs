@@ -43,12 +43,53 @@ const RECIPIENTS_MAX: usize = 16;
 /// message.
 const CURSORS_PER_MESSAGE: usize = 256;
 
+/// A validated channel that has not been committed yet.
+pub struct PreparedChannel {
+    /// The channel, with its secrets encrypted.
+    pub channel: ChannelV1,
+    /// The signing secret, if it was generated.
+    pub secret: Option<String>,
+    /// Reasons why the channel may not work as expected.
+    pub warnings: Vec<String>,
+    /// The names of the secret fields that differ from those of the existing channel.
+    pub changed_secrets: Vec<&'static str>,
+}
+
 /// Creates or replaces a channel.
 pub async fn put(
     notifications: Arc<Notifications>,
     caller: Arc<Caller>,
     asked: ChannelRequest,
 ) -> Result<ChannelAck, Problem> {
+    let PreparedChannel { channel, secret, warnings, .. } = prepare(&notifications, asked).await?;
+    let ack = commit(notifications.control.clone(), caller, ControlCommandV1::PutChannel(channel)).await?;
+    Ok(ChannelAck { ack, secret, warnings })
+}
+
+/// Returns the request that would create `channel`, without its URL and its secret.
+pub fn export(notifications: &Notifications, channel: &ChannelV1) -> Result<ChannelRequest, Problem> {
+    let target = Target::open(&notifications.keyring.now(), channel);
+    let target = target.map_err(|error| Problem::new(Code::NotReady, error.why))?;
+    let ChannelSpec { tenant, name, kind, region, events, approvers, arguments, .. } = channel.spec.clone();
+    let [tenant, region, from] = [tenant, region, target.from].map(|text| Some(text).filter(|text| !text.is_empty()));
+    let url = String::new();
+    Ok(ChannelRequest {
+        tenant,
+        name,
+        kind,
+        url,
+        region,
+        secret: None,
+        from,
+        to: target.to,
+        events,
+        approvers,
+        arguments,
+    })
+}
+
+/// Validates a channel and encrypts its secrets.
+pub async fn prepare(notifications: &Notifications, asked: ChannelRequest) -> Result<PreparedChannel, Problem> {
     let malformed = |detail: String| Problem::new(Code::MalformedRequest, detail);
     let ChannelRequest { tenant, name, kind, url, region, secret, from, to, events, approvers, arguments } = asked;
     let env = &notifications.env;
@@ -85,7 +126,7 @@ pub async fn put(
         .get(&spec.tenant, &spec.name)
         .ok()
         .and_then(|old| Target::open(&notifications.keyring.now(), old).ok());
-    let mut target = Target { url, from: from.unwrap_or_default(), to, ..old.unwrap_or_default() };
+    let mut target = Target { url, from: from.unwrap_or_default(), to, ..old.clone().unwrap_or_default() };
     let mut made = None;
     if let Some(key) = secret.as_deref().map(key_of).transpose()?.filter(|key| *key != target.key) {
         let former = Some(std::mem::replace(&mut target.key, key)).filter(|former| !former.is_empty());
@@ -96,14 +137,16 @@ pub async fn put(
         made = Some(secret_of(&target.key));
     }
     env.courier
-        .check(&target.url, target.parcel(kind, &test_event(&notifications, &spec), 0))
+        .check(&target.url, target.parcel(kind, &test_event(notifications, &spec), 0))
         .await
         .map_err(malformed)?;
     let sealed = target.seal(env, &notifications.keyring.now(), &spec);
-    let warnings = warnings(&notifications, &spec);
+    let warnings = warnings(notifications, &spec);
     let channel = ChannelV1 { id: ControlRevision(0), version: ControlRevision(0), spec, sealed };
-    let ack = commit(notifications.control.clone(), caller, ControlCommandV1::PutChannel(channel)).await?;
-    Ok(ChannelAck { ack, secret: made, warnings })
+    let mut changed_secrets = Vec::new();
+    changed_secrets.extend(old.as_ref().filter(|old| old.url != target.url).map(|_| "url"));
+    changed_secrets.extend(old.as_ref().filter(|old| old.key != target.key).map(|_| "secret"));
+    Ok(PreparedChannel { channel, secret: made, warnings, changed_secrets })
 }
 
 /// Returns `true` for an event that is about the cluster itself, and not about any tenant.

@@ -18,7 +18,7 @@ const IDS_SHOWN_MAX: usize = 32;
 
 /// Returns the text of the active bundle of `tenant`, or of the cluster if `tenant` is `None`. The
 /// text is empty if there is no such bundle.
-pub(super) fn active_text<'v>(view: &'v ControlView, tenant: Option<&str>) -> &'v str {
+pub(crate) fn active_text<'v>(view: &'v ControlView, tenant: Option<&str>) -> &'v str {
     let Some(name) = tenant else { return view.policy_text() };
     let own = view.tenant(name).and_then(|known| view.tenant_bundles(known.id));
     let active = own.and_then(|own| own.get(&own.active()?.0).ok());
@@ -46,10 +46,20 @@ pub(super) fn rollback_texts<'v>(view: &'v ControlView, tenant: Option<&str>) ->
 /// Expands a layer of `tenant`, or of the cluster if `tenant` is `None`. A layer that names no base
 /// keeps the base of the active bundle.
 pub(super) fn expand(view: &ControlView, tenant: Option<&str>, text: &str) -> Result<String, Vec<PolicyError>> {
+    expand_under(view, view.policy_text(), tenant, text)
+}
+
+/// Like [`expand`], but assumes that the cluster's bundle will be `cluster`.
+pub(crate) fn expand_under(
+    view: &ControlView,
+    cluster: &str,
+    tenant: Option<&str>,
+    text: &str,
+) -> Result<String, Vec<PolicyError>> {
     let active = active_text(view, tenant);
     let layered = Layered::of(active);
     let inherited = if active.is_empty() && tenant.is_none() { Base::DEFAULT.name } else { layered.base_name() };
-    let scope = if tenant.is_some() { Scope::Tenant { cluster: view.policy_text() } } else { Scope::Cluster };
+    let scope = if tenant.is_some() { Scope::Tenant { cluster } } else { Scope::Cluster };
     layer::expand(text, inherited, scope)
 }
 

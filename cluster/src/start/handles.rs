@@ -27,6 +27,7 @@ use crate::backup::repository::Repository;
 use crate::backup::{self, Backups};
 use crate::checksums::{self, Checksums};
 use crate::cluster_keys::{self, ClusterKeys};
+use crate::configuration::{self, Configurations};
 use crate::control::{self, ControlClient};
 use crate::decide::LeaderContext;
 use crate::decide::external::ExternalDetector;
@@ -280,6 +281,14 @@ impl NodeHandles {
             &Arc::new(Reverts { control: self.control.clone(), policy: self.policy.clone() }),
             &mut handlers,
         );
+        let configurations = Configurations {
+            control: self.control.clone(),
+            agents: self.agents.clone(),
+            auth: self.auth.clone(),
+            notifications: self.notifications.clone(),
+            policy: self.policy.clone(),
+        };
+        configuration::register(&Arc::new(configurations), &mut handlers);
         backup::register(&self.backups, &mut handlers);
         checksums::register(&self.checksums, &mut handlers);
         upgrade::register(&self.upgrades, &mut handlers);

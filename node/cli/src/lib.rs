@@ -18,6 +18,7 @@ pub mod output;
 
 pub mod adjust;
 pub mod agent;
+pub mod apply;
 pub mod approval;
 pub mod audit;
 pub mod backup;
@@ -87,6 +88,8 @@ pub enum Command {
     /// Test and activate policies, import tool schemas and scan text.
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
+    /// Apply, compare or export the configuration as a file.
+    Apply(apply::ApplyArgs),
     /// Show decision counts, spending and alarms.
     Stats(stats::StatsArgs),
     /// Query, verify and export the audit trail, and create reports.
@@ -142,6 +145,7 @@ impl Command {
             Self::Key(command) => block_on(key::run(command, format)),
             Self::Limit(command) => block_on(limit::run(command, format)),
             Self::Policy(command) => block_on(policy::run(command, format)),
+            Self::Apply(args) => block_on(apply::run(args, format)),
             Self::Stats(args) => block_on(stats::run(args, format)),
             Self::Cluster(command) => block_on(cluster::run(command, format)),
             Self::Auth(AuthCommand::Issuer(command)) => block_on(issuer::run(command, format)),

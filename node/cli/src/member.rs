@@ -85,8 +85,8 @@ pub enum MemberCommand {
     #[command(after_help = "The cluster rebuilds the node's replicas on other nodes and never accepts the node \
         again. Destroy the node's disk first, because the cluster cannot confirm that a dead node has deleted its data \
         and keys.\n\n\
-        Exits with 3 if the node is reachable, or if the remaining nodes cannot host all replicas of the cluster's \
-        data.\n\n\
+        Exits with 3 if the node is reachable and is not leaving, or if the remaining nodes cannot host all replicas \
+        of the cluster's data. For a stolen node, see docs/operations/stolen-node.md.\n\n\
         Example:\n  nethical node forget 2 --wait")]
     Forget(OrderArgs),
     /// Create, list and revoke the tokens with which new nodes join the cluster.

@@ -139,6 +139,7 @@ fn body_of(method: &str, path: &str) -> Value {
     });
     match path {
         _ if method == "GET" => json!(""),
+        "/v1/configuration" => json!({ "configuration": {} }),
         "/v1/decisions" => action,
         "/v1/decisions:batch" => json!({ "actions": [action] }),
         "/v1/decisions/{decision_id}/outcome" => json!({ "release": true }),

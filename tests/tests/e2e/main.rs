@@ -8,6 +8,7 @@
 mod acceptance;
 mod adjustments;
 mod agent_homes;
+mod apply;
 mod approvals;
 mod authorization;
 mod backup;

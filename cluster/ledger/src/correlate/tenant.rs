@@ -41,6 +41,7 @@ pub(super) struct Tenant {
     /// For each pattern, the earliest minute in which `found` may scan the agents again. This
     /// limits the scan, which collects an alarm's sample of agents, to once per minute.
     named: [u64; Pattern::ALL.len()],
+    #[rkyv(with = rkyv::with::AsVec)]
     agents: BTreeMap<KeyedId, Agent>,
     /// Agents that were active earlier but have been dropped for being idle.
     gone: Filter<AGENTS_WORDS>,

@@ -1,0 +1,85 @@
+//! Exports the cluster's configuration, and applies a desired one (configuration as code).
+//!
+//! The node that receives a request [plans](plan) the changes on a copy of the control state, which
+//! validates all of them. It then submits them one at a time on behalf of the caller. Applying is
+//! therefore not atomic, but it is safe to repeat.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nethical_protocol::api::{ApplyConfiguration, ApplyRequest, ApplyResult, ExportConfiguration, ItemState};
+use nethical_protocol::control::ControlAck;
+use nethical_protocol::control::caller::Caller;
+use nethical_protocol::error::{Class, Problem};
+
+use crate::agents::{Agents, homes};
+use crate::api::Handlers;
+use crate::auth::Auth;
+use crate::control::ControlClient;
+use crate::control::change::commit;
+use crate::control::messages::ChangeRulesV1;
+use crate::control::sync::latest_topology;
+use crate::notifications::Notifications;
+use crate::policy::Policies;
+
+mod export;
+mod plan;
+
+/// Time after which a request starts no further change.
+const REQUEST_TIME: Duration = Duration::from_secs(3);
+
+/// The features whose configuration is exported and applied.
+pub struct Configurations {
+    pub control: Arc<ControlClient>,
+    pub agents: Arc<Agents>,
+    pub auth: Arc<Auth>,
+    pub notifications: Arc<Notifications>,
+    pub policy: Arc<Policies>,
+}
+
+/// Registers the API handlers that export and apply a configuration.
+pub fn register(configurations: &Arc<Configurations>, handlers: &mut Handlers) {
+    handlers
+        .of(configurations)
+        .on(async |features, _, ExportConfiguration {}| {
+            latest_topology(&features.control).await?;
+            export::all(&features.control.rules.view(), &features.notifications)
+        })
+        .on(|features, by, ApplyConfiguration { body }| Box::pin(apply(features, by, body)));
+}
+
+async fn apply(features: Arc<Configurations>, by: Arc<Caller>, request: ApplyRequest) -> Result<ApplyResult, Problem> {
+    let topology = latest_topology(&features.control).await?;
+    let (steps, kept) = plan::plan(&features, &by, topology, &request).await?;
+
+    let clock = &features.control.env.clock;
+    let until = clock.now() + REQUEST_TIME;
+    let mut is_stopped = request.dry_run;
+    let mut changes = Vec::new();
+    for plan::Step { mut change, command, secret } in steps {
+        if !is_stopped {
+            let result = submit(&features, &by, command).await;
+            change.state = match &result {
+                Ok(ack) if !ack.is_pending() => ItemState::Applied,
+                Err(problem) if problem.code.class() != Class::Unknown => ItemState::Failed,
+                _ => ItemState::Pending,
+            };
+            if let Err(problem) = result {
+                change.message = problem.detail;
+            }
+            if let Some(secret) = secret.filter(|_| change.state != ItemState::Failed) {
+                change.message = format!("the signing secret is shown only once: {secret}\n{}", change.message);
+            }
+            is_stopped = change.state != ItemState::Applied || clock.now() >= until;
+        }
+        changes.push(change);
+    }
+    Ok(ApplyResult { changes, kept })
+}
+
+async fn submit(features: &Configurations, by: &Arc<Caller>, command: ChangeRulesV1) -> Result<ControlAck, Problem> {
+    match command {
+        ChangeRulesV1::PutTenant(spec) => homes::put_tenant(&features.agents, by.clone(), spec).await,
+        command => commit(features.control.clone(), by.clone(), command).await,
+    }
+}

@@ -1,0 +1,125 @@
+//! `nethical apply`: makes the cluster match a configuration file, shows the differences, or exports a file.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use similar::TextDiff;
+
+use nethical_protocol::api::{
+    ApplyConfiguration, ApplyRequest, ApplyResult, ExportConfiguration, ItemChange, ItemState,
+};
+
+use crate::connect::endpoint::EndpointArgs;
+use crate::output::{self, Exit, Format, counted, stop};
+
+mod file;
+
+/// The arguments of `nethical apply`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The file is TOML, and lists tenants, policies, limits, quarantine rules, prices, channels and \
+    issuers (docs/how-to/configuration-as-code.md). All of it is validated before the first change.\n\n\
+    Exits with 4 if a change has not been confirmed everywhere.\n\n\
+    Examples:\n  nethical apply --export > nethical.toml\n  nethical apply -f nethical.toml --diff\n  \
+    nethical apply -f nethical.toml --prune"
+)]
+pub struct ApplyArgs {
+    /// The configuration file.
+    #[arg(short, long, value_name = "FILE", required_unless_present = "export")]
+    file: Option<PathBuf>,
+    /// Show the changes without making them.
+    #[arg(long, alias = "dry-run")]
+    diff: bool,
+    /// Remove the items of the cluster and of the listed tenants that are not in the file. Tenants are never
+    /// deleted.
+    #[arg(long)]
+    prune: bool,
+    /// Skip the safety checks for policies, and accept changes that reset a limit's usage.
+    #[arg(long)]
+    force: bool,
+    /// Print the cluster's configuration in the format of the file.
+    #[arg(long, conflicts_with_all = ["file", "diff", "prune", "force"])]
+    export: bool,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+}
+
+/// Runs the command.
+pub async fn run(args: ApplyArgs, format: Format) -> anyhow::Result<()> {
+    let Some(path) = &args.file else {
+        let configuration = args.endpoint.call(ExportConfiguration {}).await?;
+        return format.print(&configuration, || output::print_line(file::to_toml(&configuration)?.trim_end()));
+    };
+    let configuration = file::read(path, &|name| std::env::var(name).ok())?;
+    let request = ApplyRequest { configuration, prune: args.prune, force: args.force, dry_run: args.diff };
+
+    let admin = args.endpoint.connect()?;
+    let mut result = admin.call(ApplyConfiguration { body: request.clone() }).await?;
+    let mut interruption = Ok(());
+    while !args.diff && has_more(&result) && interruption.is_ok() {
+        interruption =
+            admin.call(ApplyConfiguration { body: request.clone() }).await.and_then(|next| merge(&mut result, next));
+    }
+    format.print(&result, || print(&result, &args))?;
+    interruption.map_err(|error| error.context("only some of the changes were made"))?;
+
+    match result.changes.iter().find(|change| matches!(change.state, ItemState::Failed | ItemState::Pending)) {
+        Some(ItemChange { item, state: ItemState::Failed, message, .. }) => {
+            Err(stop(Exit::Failed, format!("stopped at {item}: {message}")))
+        }
+        Some(ItemChange { item, .. }) => Err(stop(
+            Exit::Unknown,
+            format!("stopped at {item}, which is not confirmed everywhere; check `nethical status`, and apply again"),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Returns `true` if the node stopped only because its time was up.
+fn has_more(result: &ApplyResult) -> bool {
+    let next = result.changes.iter().find(|change| change.state != ItemState::Applied);
+    next.is_some_and(|change| change.state == ItemState::Planned)
+}
+
+/// Replaces the planned changes with the result of the next request.
+fn merge(result: &mut ApplyResult, next: ApplyResult) -> anyhow::Result<()> {
+    result.changes.retain(|change| change.state == ItemState::Applied);
+    let repeated = next.changes.iter().find(|change| result.changes.iter().any(|done| done.item == change.item));
+    let conflict = repeated.map(|change| anyhow::anyhow!("someone else has changed {} in the meantime", change.item));
+    result.changes.extend(next.changes);
+    conflict.map_or(Ok(()), Err)
+}
+
+fn print(result: &ApplyResult, args: &ApplyArgs) -> anyhow::Result<()> {
+    for ItemChange { item, before, after, state, message } in &result.changes {
+        let verb = match (before, after) {
+            (None, _) => "create",
+            (_, None) => "remove",
+            _ => "update",
+        };
+        let state = if args.diff { String::new() } else { format!(": {}", state.as_str()) };
+        output::print_line(&output::sanitize(&format!("{verb} {item}{state}")))?;
+
+        let diff = TextDiff::from_lines(before.as_deref().unwrap_or_default(), after.as_deref().unwrap_or_default());
+        for hunk in diff.unified_diff().context_radius(2).iter_hunks() {
+            for line in hunk.iter_changes() {
+                output::print_line(&format!("  {} {}", line.tag(), output::sanitize(line.value().trim_end())))?;
+            }
+        }
+        for line in message.lines() {
+            output::print_line(&format!("  note: {}", output::sanitize(line)))?;
+        }
+        output::print_line("")?;
+    }
+
+    if !result.kept.is_empty() {
+        let advice = if args.prune { "" } else { "; --prune removes all but the tenants" };
+        output::remark(&format!("not in the file, and kept: {}{advice}", result.kept.join(", ")));
+    }
+    let applied = result.changes.iter().filter(|change| change.state == ItemState::Applied).count();
+    output::print_line(&match result.changes.len() {
+        0 => "no changes".to_owned(),
+        count if args.diff => format!("{} to make; nothing has changed", counted(count, "change")),
+        count => format!("made {applied} of {}", counted(count, "change")),
+    })
+}

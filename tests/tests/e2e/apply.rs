@@ -1,0 +1,85 @@
+//! Tests `nethical apply` against real clusters.
+
+use nethical_tests::machines::Machines;
+
+const EXAMPLE: &str = include_str!("../../../config/apply-example.toml");
+
+/// Starts a cluster of one node, and points the commands at it.
+fn create(machines: &mut Machines, name: &str) {
+    let host = Machines::new_host();
+    machines.set("NETHICAL_ENDPOINT", format!("http://{host}:8000"));
+    let own = format!("NETHICAL_NODE_DATA_DIR={name} NETHICAL_NODE_HOST={host} NETHICAL_NODE_REGION=eu-west-1");
+    machines.start_with(name, &format!("{own} NETHICAL_LISTENER_ADMIN_TOKEN=$NETHICAL_TOKEN"));
+    machines.until("nethical policy show", "base");
+}
+
+fn with_example() -> Machines {
+    let mut machines = Machines::take();
+    machines.set("NETHICAL_TOKEN", "0123456789abcdef0123456789abcdef");
+    machines.set("CHANNEL_OPS_URL", "https://192.0.2.1/hunter2");
+    machines.set("CHANNEL_OPS_SECRET", format!("whsec_{}", "abcd".repeat(8)));
+    std::fs::write(machines.path("example.toml"), EXAMPLE).expect("written");
+    create(&mut machines, "first");
+    machines
+}
+
+/// Returns the verdicts for actions that depend on both policies and on a limit.
+fn verdicts(machines: &Machines) -> Vec<String> {
+    let verdict = |tool: &str| {
+        let action = format!(r#"{{"tenant":"shop","agent_id":"a","kind":"tool_call","name":"{tool}"}}"#);
+        let curl = "curl -s --noproxy '*' -H \"Authorization: Bearer $NETHICAL_TOKEN\" $NETHICAL_ENDPOINT/v1/decisions";
+        let decision: serde_json::Value =
+            serde_json::from_str(&machines.ok(&format!("{curl} --json '{action}'"))).expect("JSON");
+        decision["verdict"].as_str().unwrap_or_else(|| panic!("{decision}")).to_owned()
+    };
+    ["refund", "export", "search", "search", "search"].map(verdict).to_vec()
+}
+
+#[test]
+fn an_export_gives_an_empty_cluster_the_same_verdicts_and_an_empty_diff() {
+    let mut machines = with_example();
+    assert!(machines.ok("nethical apply -f example.toml").contains("made 8 of 8 changes"));
+    let rule = r#"@id("no-export") forbid (principal, action, resource == Tool::"export");"#;
+    machines.ok(&format!("printf '//@ base = \"coding-agent\"\\n%s' '{rule}' >own.cedar"));
+    machines.ok("nethical policy put own.cedar --activate --force");
+    let expected = verdicts(&machines);
+    assert_eq!(expected, ["block", "block", "allow", "allow", "block"]);
+    let exported = machines.ok("nethical apply --export | tee export.toml");
+    assert!(exported.contains("cap = 12.5") && !exported.contains("hunter2"), "{exported}");
+    assert_eq!(machines.ok("nethical apply -f export.toml --prune --diff"), "no changes\n");
+
+    create(&mut machines, "second");
+    machines.ok("nethical apply -f export.toml");
+    assert_eq!(verdicts(&machines), expected);
+    assert_eq!(machines.ok("nethical apply -f export.toml --prune"), "no changes\n");
+    assert_eq!(machines.ok("nethical apply --export"), exported);
+
+    let rotated = machines.ok("CHANNEL_OPS_URL=https://192.0.2.1/hunter3 \"$BINARY\" apply -f export.toml");
+    assert!(rotated.contains("+ url = (a new value)") && !rotated.contains("hunter"), "{rotated}");
+}
+
+#[test]
+fn an_invalid_file_changes_nothing_and_only_pruning_removes_items() {
+    let machines = with_example();
+    let empty = machines.ok("nethical apply --export");
+    for (edit, reason) in [
+        ("s/period_s = 3600/period_s = 0/", "limit pace of tenant shop: period"),
+        ("s/Tool::/Tol::/", "policy of tenant shop: "),
+        ("s/id = .pace./id = \"daily\"/", "limit daily of tenant shop is listed twice"),
+        ("s/audience = .*/audience = []/", "issuer corp: "),
+        ("s/time_zone/timezone/", "unknown field `timezone`"),
+    ] {
+        let (code, printed) = machines.run(&format!("sed '{edit}' example.toml >bad.toml; nethical apply -f bad.toml"));
+        assert!(code != 0 && printed.contains(reason), "{edit}: {code}: {printed}");
+    }
+    machines.ok("nethical apply -f example.toml --diff");
+    assert_eq!(machines.ok("nethical apply --export"), empty);
+
+    machines.ok("nethical apply -f example.toml && printf '[[tenants]]\\ntenant = \"shop\"' >small.toml");
+    machines.ok("nethical tenant put other && nethical limit set other own --rate 9 --period 1s --key agent");
+    let kept = machines.ok("nethical apply -f small.toml");
+    assert!(kept.contains("no changes") && kept.contains("limit pace of tenant shop"), "{kept}");
+    assert!(machines.ok("nethical apply -f small.toml --prune").contains("made 8 of 8 changes"));
+    let left = machines.ok("nethical apply --export | grep '^\\[' | tr -d '\\n'");
+    assert_eq!(left, "[[tenants]][[tenants]][[policies]][[limits]]");
+}
