@@ -176,6 +176,28 @@ fn no_route_export_or_report_of_any_node_shows_an_erased_name() {
 }
 
 #[test]
+fn the_feed_serves_no_cached_frame_from_before_an_erasure() {
+    let cluster = Cluster::start().expect("a cluster");
+    // A frame is cached for a second, so a single round could miss it by chance.
+    for round in 0..3 {
+        let agent = format!("{AGENT}-{round}");
+        act(&cluster, &agent, "find", "parcel", &json!({}));
+        let deadline = Instant::now() + Duration::from_secs(30);
+        while !fetch(&cluster, 1, "/v1/feed?tenant=clinic").contains(&agent) {
+            assert!(Instant::now() < deadline, "the feed never showed {agent}");
+        }
+
+        let (status, erasure) = post(&cluster, 1, "/v1/audit/erasures", &json!({ "tenant": "clinic", "agent": agent }));
+        assert_eq!(status, 200, "{erasure}");
+        while fetch(&cluster, 1, "/v1/audit/entries?tenant=clinic").contains(&agent) {
+            assert!(Instant::now() < deadline, "the audit trail still shows {agent}");
+        }
+        let feed = fetch(&cluster, 1, "/v1/feed?tenant=clinic");
+        assert!(!feed.contains(&agent), "{feed}");
+    }
+}
+
+#[test]
 fn an_erasure_reports_what_it_erases_and_fails_if_nothing_matches() {
     let cluster = Cluster::start().expect("a cluster");
     act(&cluster, "nurse", "find", "chart", &json!({ "user": PERSON }));

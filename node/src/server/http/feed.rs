@@ -9,17 +9,15 @@
 use std::time::Duration;
 
 use axum::extract::ws::{Message, WebSocket};
-use tokio::sync::watch;
 
 use nethical_protocol::api::TenantQuery;
 use nethical_protocol::control::caller::Permission;
-use nethical_protocol::error::{Code, Problem};
 
 use super::call::{Call, Handled, Reply};
 use super::endpoint::endpoints;
 use super::problem::Document;
 use super::tail::socket;
-use super::topics::{Frame, LiveFeed};
+use super::topics::{LiveFeed, Subscription};
 use crate::server::authorized::Authorized;
 use crate::server::listen::Link;
 use crate::server::stopped;
@@ -48,8 +46,7 @@ async fn feed(call: Call) -> Handled {
     let tenant = call.caller.narrowed(Permission::Read, call.query::<TenantQuery>()?.tenant)?;
     let mut frames = call.server.feeds.subscribe(&call.api.service, &call.link.scope, &call.caller, tenant)?;
     let Some(upgrade) = call.socket.transpose()? else {
-        let frame = frames.wait_for(Option::is_some).await.ok().and_then(|frame| frame.clone());
-        let text = frame.ok_or_else(|| Problem::new(Code::NotReady, "the node is shutting down"))??;
+        let text = frames.next().await?;
         return Ok(Reply::text("application/json", bytes::Bytes::from(text)));
     };
     let reader = Reader { api: call.api, correlation: call.correlation, frames };
@@ -60,7 +57,7 @@ async fn feed(call: Call) -> Handled {
 struct Reader {
     api: Authorized,
     correlation: String,
-    frames: watch::Receiver<Frame>,
+    frames: Subscription,
 }
 
 impl Reader {
@@ -77,12 +74,11 @@ impl Reader {
 
     async fn send_frames(mut self, mut socket: WebSocket) {
         let mut checks = tokio::time::interval(CHECK_INTERVAL);
-        self.frames.mark_changed();
         let problem = loop {
             let frame = tokio::select! {
                 biased;
                 _ = checks.tick() => self.api.check_still_authorized().err().map(Err),
-                Ok(()) = self.frames.changed() => self.frames.borrow_and_update().clone(),
+                frame = self.frames.next() => Some(frame),
                 received = socket.recv() => if matches!(received, Some(Ok(_))) { None } else { return },
             };
             match frame {

@@ -4,6 +4,9 @@
 //!
 //! A topic keeps only its latest frame. Its cost therefore does not depend on the decision rate or
 //! the number of readers, and a slow reader skips frames instead of queueing them.
+//!
+//! A reader only receives frames whose computation started after it subscribed. An older frame could
+//! contain names that have been erased in the meantime.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -96,13 +99,49 @@ impl LiveDecision {
     }
 }
 
-/// A [`LiveFeed`] encoded as JSON, or the error that prevented computing it. It is `None` until the
-/// first frame is ready.
-pub type Frame = Option<Result<Utf8Bytes, Problem>>;
+/// A [`LiveFeed`] encoded as JSON, or the error that prevented computing it.
+pub type Frame = Result<Utf8Bytes, Problem>;
+
+/// The state that a topic publishes to its readers.
+#[derive(Default)]
+struct Progress {
+    /// Number of frames whose computation has started.
+    started: u64,
+    /// The latest finished frame and its number, which starts at 1.
+    latest: Option<(u64, Frame)>,
+}
+
+/// One reader's subscription to a topic.
+pub struct Subscription {
+    progress: watch::Receiver<Progress>,
+    /// Number of frames whose computation had started before the subscription.
+    outdated: u64,
+    previous: Option<Frame>,
+}
+
+impl Subscription {
+    fn new(progress: watch::Receiver<Progress>) -> Self {
+        let outdated = progress.borrow().started;
+        Self { progress, outdated, previous: None }
+    }
+
+    /// Waits for a frame that differs from the previous one. Returns `not-ready` if the node shuts
+    /// down. This method is cancel safe.
+    pub async fn next(&mut self) -> Frame {
+        let is_due = |progress: &Progress| {
+            progress.latest.as_ref().is_some_and(|(number, frame)| {
+                // An error ends the topic, so no later frame would follow it.
+                (*number > self.outdated || frame.is_err()) && self.previous.as_ref() != Some(frame)
+            })
+        };
+        self.previous = self.progress.wait_for(is_due).await.ok().and_then(|progress| Some(progress.latest.clone()?.1));
+        self.previous.clone().unwrap_or_else(|| Err(Problem::new(Code::NotReady, "the node is shutting down")))
+    }
+}
 
 /// The running topics of a node, keyed by tenant.
 pub struct Topics {
-    open: Arc<Mutex<BTreeMap<Option<String>, watch::Sender<Frame>>>>,
+    open: Arc<Mutex<BTreeMap<Option<String>, watch::Sender<Progress>>>>,
     permits: Arc<FairShare>,
 }
 
@@ -124,20 +163,16 @@ impl Topics {
         scope: &Scope,
         caller: &Caller,
         tenant: Option<String>,
-    ) -> Result<watch::Receiver<Frame>, Problem> {
+    ) -> Result<Subscription, Problem> {
         let mut open = self.open.lock();
         if let Some(sender) = open.get(&tenant) {
-            return Ok(sender.subscribe());
+            return Ok(Subscription::new(sender.subscribe()));
         }
-        let full = || {
-            Problem::new(
-                Code::Overloaded,
-                "this node has too many subscribers to live updates; try another \
-            node",
-            )
-        };
+        let full =
+            || Problem::new(Code::Overloaded, "this node has too many subscribers to live updates; try another node");
         let permit = self.permits.take(&holder_of(caller, None), 1).ok_or_else(full)?;
-        let (sender, receiver) = watch::channel(None);
+        let (sender, receiver) = watch::channel(Progress::default());
+        let subscription = Subscription::new(receiver);
         let topics = self.open.clone();
         open.insert(tenant.clone(), sender.clone());
         let mut topic = Topic { service: service.clone(), tenant, totals: None, rates: VecDeque::new() };
@@ -148,9 +183,10 @@ impl Topics {
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
                 ticks.tick().await;
-                let frame = Some(topic.frame().await);
-                let has_failed = matches!(frame, Some(Err(_)));
-                sender.send_if_modified(|last| std::mem::replace(last, frame.clone()) != frame);
+                sender.send_modify(|progress| progress.started += 1);
+                let frame = topic.frame().await;
+                let has_failed = frame.is_err();
+                sender.send_modify(|progress| progress.latest = Some((progress.started, frame)));
                 // Readers subscribe while holding this lock, so no reader can join a topic that is
                 // about to be removed.
                 let mut open = topics.lock();
@@ -160,7 +196,7 @@ impl Topics {
                 }
             }
         });
-        Ok(receiver)
+        Ok(subscription)
     }
 }
 
@@ -180,7 +216,7 @@ struct Topic {
 }
 
 impl Topic {
-    async fn frame(&mut self) -> Result<Utf8Bytes, Problem> {
+    async fn frame(&mut self) -> Frame {
         let reader = Arc::new(Caller::internal());
         let tenant = self.tenant.clone();
         let kind = Some("decision".to_owned());
