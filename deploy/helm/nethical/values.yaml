@@ -85,7 +85,8 @@ resources:
 # 30 seconds to shut down.
 drainSeconds: 30
 
-# Allows `helm upgrade` while a pod is not ready. Set this only for an upgrade that repairs the pod.
+# Allows `helm upgrade` while a pod is not ready or replicas are moving. Set this only for an upgrade
+# that repairs the cluster.
 upgradeUnready: false
 
 # The whenUnsatisfiable policy for spreading pods across zones and hosts. With DoNotSchedule, a pod

@@ -14,6 +14,15 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for connecting, which is divided among the addresses of the service.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The members of the cluster and its pending changes.
+#[derive(Deserialize)]
+pub struct MemberList {
+    /// All members, including those that have left.
+    pub members: Vec<Member>,
+    /// One element for each partition whose replicas are moving or waiting to move.
+    pub moves: Vec<IgnoredAny>,
+}
+
 /// A member of the cluster.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Member {
@@ -80,14 +89,9 @@ impl Client {
         Ok(Self { http, endpoint, token_file })
     }
 
-    /// Lists all members, including those that have left. The list may be slightly outdated.
-    pub async fn members(&self) -> anyhow::Result<Vec<Member>> {
-        #[derive(Deserialize)]
-        struct Response {
-            members: Vec<Member>,
-        }
-        let response: Response = self.call(Method::GET, "/v1/members", json!(null)).await?;
-        Ok(response.members)
+    /// Lists the members. The list may be slightly outdated.
+    pub async fn members(&self) -> anyhow::Result<MemberList> {
+        self.call(Method::GET, "/v1/members", json!(null)).await
     }
 
     /// Starts to remove a node. Fails if the other nodes cannot take over its replicas.

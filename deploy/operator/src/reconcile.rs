@@ -78,8 +78,12 @@ impl Reconciler {
             token: token.as_ref().map(seconds_left).map(Duration::from_secs),
         };
         let mut failure = None;
+        let mut moves = 0;
         match self.nethical.members().await {
-            Ok(members) => observed.members = Some(self.with_ordinals(members, &cluster.spec.domain)),
+            Ok(list) => {
+                moves = list.moves.len();
+                observed.members = Some(self.with_ordinals(list.members, &cluster.spec.domain));
+            }
             Err(error) => failure = Some(("Unavailable", format!("cannot list the members: {error:#}"))),
         }
 
@@ -99,6 +103,8 @@ impl Reconciler {
         let is_settled = plan.steps.is_empty() && plan.waiting_for.is_empty();
         let (reason, message) = match failure {
             Some(failure) => failure,
+            // A pod is ready as soon as it can route requests, which is before its replicas can vote.
+            None if is_settled && moves > 0 => ("Rebalancing", format!("waiting for {moves} partitions to move")),
             None if is_settled => ("Scaled", format!("{} nodes are ready", observed.desired)),
             None if plan.waiting_for.is_empty() => ("Scaling", "finishing".to_owned()),
             None => {

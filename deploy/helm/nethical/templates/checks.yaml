@@ -20,9 +20,25 @@
 {{/* These checks query the Kubernetes API, so `helm template` skips them. */}}
 {{- if lookup "v1" "Namespace" "" .Release.Namespace }}
   {{- /* The StatefulSet would restart another pod regardless, and a partition could lose its quorum. */}}
-  {{- $status := (lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name).status | default dict }}
-  {{- if and (lt (int $status.readyReplicas) (int $status.replicas)) (not .Values.upgradeUnready) }}
-    {{- fail "a pod is not ready, so restarting another one could stop the cluster: wait, or set upgradeUnready=true" }}
+  {{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
+  {{- if and $set (not .Values.upgradeUnready) }}
+    {{- /* The StatefulSet's own status is not used, because it counts a terminating pod as ready. */}}
+    {{- range $index := until (int $set.spec.replicas) }}
+      {{- $name := printf "%s-%d" $.Release.Name (add1 $index) }}
+      {{- $pod := lookup "v1" "Pod" $.Release.Namespace $name }}
+      {{- $ready := false }}
+      {{- range dig "status" "conditions" list $pod }}
+        {{- if eq .type "Ready" }}{{ $ready = eq .status "True" }}{{ end }}
+      {{- end }}
+      {{- if or (not $ready) (dig "metadata" "deletionTimestamp" "" $pod) }}
+        {{- fail (printf "pod %s is not ready, so restarting another one could stop the cluster: wait, or set upgradeUnready=true" $name) }}
+      {{- end }}
+    {{- end }}
+    {{- range dig "status" "conditions" list (lookup "nethical.io/v1alpha1" "NethicalCluster" .Release.Namespace .Release.Name) }}
+      {{- if eq .reason "Rebalancing" }}
+        {{- fail "replicas are moving, so restarting a pod could stop the cluster: wait, or set upgradeUnready=true" }}
+      {{- end }}
+    {{- end }}
   {{- end }}
   {{- $secret := include "nethical.secret" . }}
   {{- $files := (lookup "v1" "Secret" .Release.Namespace $secret).data | default dict }}
