@@ -16,7 +16,7 @@ use nethical_audit::segment::{SegmentSeal, WarmSeal};
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::backup::Seed;
 use nethical_cluster::backup::repository::{
-    BaseV1, BatchV1, BlobV1, CatalogV1, Era, FileLabel, HeadV1, ManifestV1, KekV1, SegmentV1, SummaryV1, TailV1,
+    BaseV1, BatchV1, BlobV1, CatalogV1, Era, FileLabel, HeadV1, KekV1, ManifestV1, SegmentV1, SummaryV1, TailV1,
     VerifiedV1,
 };
 use nethical_cluster::runtime::bootstrap::BootstrapRecordV1;
@@ -28,6 +28,7 @@ use nethical_protocol::ids::{ControlRevision, NodeId};
 use nethical_protocol::limits::ENTRY_BYTES_MAX;
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::Topology;
+use nethical_protocol::version::ClusterVersion;
 
 use crate::decoder::{self, Decoder, unsealed};
 use crate::fixtures::{self, CLUSTER, LOG, PARTITION, block_on, with_machine};
@@ -105,8 +106,14 @@ fn metadata(bytes: &[u8]) -> bool {
 fn metadata_samples() -> Vec<Vec<u8>> {
     let blob = || BlobV1 { name: "state/1-00ff".into(), bytes: 512 };
     let revision = ControlRevision(1);
-    let summary =
-        SummaryV1 { position: (1, 1), tree: (1, [1; 32]), revision, cleared_revision: revision, rings: vec![1] };
+    let summary = SummaryV1 {
+        position: (1, 1),
+        tree: (1, [1; 32]),
+        revision,
+        cleared_revision: revision,
+        rings: vec![1],
+        version: ClusterVersion::FIRST,
+    };
     let base = BaseV1 { summary: summary.clone(), at_ns: 1, snapshot: blob(), manifest: blob(), tail: blob() };
     let head = HeadV1 { cluster_id: [1; 32], summary, at_ns: 1, base, batches: vec![blob()] };
 
