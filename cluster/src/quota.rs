@@ -10,7 +10,7 @@ use nethical_env::Env;
 use nethical_protocol::action::money;
 use nethical_protocol::action::price::{CACHE_READ, CACHE_WRITE, IN_FLIGHT, INPUT, OUTPUT, TOKENS};
 use nethical_protocol::api::*;
-use nethical_protocol::control::{HoldScope, LimitEdit, LimitKind, LimitOwner, LimitSpec};
+use nethical_protocol::control::{HoldScope, LimitEdit, LimitOwner, LimitSpec};
 use nethical_protocol::decision::{ActionOutcome, Settlement};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::nearest;
@@ -28,7 +28,6 @@ use crate::quota::messages::{
     LeaseTotalsResponseV1, RecallRequestV1, RecallResponseV1, SettleRequestV1, SettleResponseV1, SharesRequestV1,
     SharesResponseV1, UsageRequestV1, UsageResponseV1,
 };
-use crate::quota::timezone::clocks_of;
 use crate::replicas::LocalReplicas;
 use crate::replicas::leaders::call_leader;
 use crate::rules::ControlCommandV1;
@@ -80,12 +79,8 @@ pub fn register(quota: &Arc<Quota>, handlers: &mut Handlers) {
         .on(async |quota, caller, PutLimit { query, body }| {
             let by = LimitOwner::of(&caller);
             let mut spec = LimitSpec { owner: by, ..body.spec()? };
-            if spec.timezone.is_empty() && matches!(spec.kind, LimitKind::Calendar { .. }) {
-                let view = quota.rules.view();
-                let of_tenant = view.tenant(&spec.tenant).and_then(|tenant| tenant.spec.time_zone.clone());
-                spec.timezone = of_tenant.unwrap_or_default();
-            }
-            spec.offsets = clocks_of(&spec.timezone, quota.env.clock.wall_ns())?;
+            let zone = quota.rules.view().tenant(&spec.tenant).and_then(|tenant| tenant.spec.time_zone.clone());
+            timezone::resolve(&mut spec, zone, quota.env.clock.wall_ns())?;
             let edit = LimitEdit { by, create_only: query.create_only, reset_usage: query.reset_usage };
             let scopes = named_scopes(&spec);
             let mut warnings = Vec::from_iter(unit_warning(&spec.unit));

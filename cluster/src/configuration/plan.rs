@@ -10,7 +10,7 @@ use serde_json::Value;
 use nethical_policy::layer::Layered;
 use nethical_protocol::api::{ApplyRequest, ChannelRequest, ItemChange, ItemState, PolicySpec, PriceChange};
 use nethical_protocol::control::caller::Caller;
-use nethical_protocol::control::{EVERY_TENANT, LimitEdit, LimitKind, LimitOwner, LimitSpec, TenantSpec};
+use nethical_protocol::control::{EVERY_TENANT, LimitEdit, LimitOwner, LimitSpec, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::settings::quarantine::QuarantineSpec;
 use nethical_protocol::topology::Topology;
@@ -21,7 +21,7 @@ use crate::control::messages::ChangeRulesV1;
 use crate::notifications::channels;
 use crate::policy::layering::{active_text, expand_under};
 use crate::policy::{Candidate, assess};
-use crate::quota::timezone::clocks_of;
+use crate::quota::timezone;
 use crate::rules::compiled::Owner;
 use crate::rules::credentials::cascade::issuer_prefix;
 use crate::rules::signing_keys::EventPosition;
@@ -240,12 +240,8 @@ impl Planner<'_> {
             }
             let item = name_of(&spec);
             self.declare(&item)?;
-            if spec.timezone.is_empty() && matches!(spec.kind, LimitKind::Calendar { .. }) {
-                let tenant = self.trial.stored_tenant(&spec.tenant);
-                spec.timezone = tenant.and_then(|tenant| tenant.spec.time_zone.clone()).unwrap_or_default();
-            }
-            spec.offsets =
-                clocks_of(&spec.timezone, self.features.control.env.clock.wall_ns()).map_err(about(&item))?;
+            let zone = self.trial.stored_tenant(&spec.tenant).and_then(|tenant| tenant.spec.time_zone.clone());
+            timezone::resolve(&mut spec, zone, self.features.control.env.clock.wall_ns()).map_err(about(&item))?;
             let edit = LimitEdit { by, create_only: false, reset_usage: self.request.force };
             self.change(&item, ControlCommandV1::PutLimit(spec.clone(), edit), show(&spec))?;
         }

@@ -8,12 +8,25 @@ use jiff::civil::date;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 
-use nethical_protocol::control::ZoneOffset;
+use nethical_protocol::control::{LimitKind, LimitSpec, ZoneOffset};
 use nethical_protocol::error::{Code, Problem};
 
 /// The period for which offsets are computed. After this period, the last offset applies
 /// indefinitely.
 const AHEAD: SignedDuration = SignedDuration::from_hours(20 * 366 * 24);
+
+/// Completes a new limit with its time zone and offsets. A calendar window without a time zone gets the
+/// tenant's.
+///
+/// # Errors
+/// Returns `invalid-limit` if the time zone does not exist.
+pub fn resolve(spec: &mut LimitSpec, tenant_zone: Option<String>, now_ns: u64) -> Result<(), Problem> {
+    if spec.timezone.is_empty() && matches!(spec.kind, LimitKind::Calendar { .. }) {
+        spec.timezone = tenant_zone.unwrap_or_default();
+    }
+    spec.offsets = clocks_of(&spec.timezone, now_ns)?;
+    Ok(())
+}
 
 /// Returns the UTC offsets of a time zone, oldest first, starting with the offset in effect on 1
 /// January of the previous year. An empty `name` means UTC and yields an empty list.
