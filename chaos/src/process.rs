@@ -4,9 +4,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use rustix::process::{Resource, Rlimit, getrlimit, prlimit};
+use rustix::process::{Resource, Rlimit, getrlimit};
 
-use nethical_launcher::process::{Process, state};
+use nethical_launcher::process::Process;
+use nethical_platform::{set_limit_of, status_of};
 
 /// Interval at which the state of a process is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -18,7 +19,7 @@ pub fn refuse_writes(process: &Process, is_refused: bool) -> anyhow::Result<()> 
     // value from this process's own limit.
     let own = getrlimit(Resource::Fsize);
     let limit = if is_refused { Rlimit { current: Some(0), ..own } } else { own };
-    prlimit(Some(process.pid()?), Resource::Fsize, limit).map(drop).context("setting the file size limit")
+    set_limit_of(process.pid()?, Resource::Fsize, limit).context("setting the file size limit")
 }
 
 /// Waits until the operating system reports the process as stopped. Returns `false` if that does
@@ -26,7 +27,7 @@ pub fn refuse_writes(process: &Process, is_refused: bool) -> anyhow::Result<()> 
 pub async fn is_frozen(process: &Process, within: Duration) -> bool {
     let begun = Instant::now();
     while begun.elapsed() < within {
-        if process.pid().ok().and_then(state) == Some('T') {
+        if status_of(process.id()).is_some_and(|status| status.state == 'T') {
             return true;
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -66,10 +66,8 @@ const TWIN_WAIT: Duration = Duration::from_secs(15);
 /// Runs a node until it receives SIGINT or SIGTERM. Nodes that join through it inherit `shared`.
 pub fn run_node(config: NodeConfig, shared: Settings) -> anyhow::Result<()> {
     // Some systems enable transparent huge pages by default. They double the memory use of a new
-    // node, because each thread touches a small part of many huge pages. If this call fails, the
-    // only effect is higher memory use.
-    #[cfg(target_os = "linux")]
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
+    // node, because each thread touches a small part of many huge pages.
+    nethical_platform::disable_huge_pages();
     let exporter = config.otlp_url.as_ref().map(|url| telemetry::traces::start(url, config.node.0));
     telemetry::start_logging(
         config.log_format,

@@ -247,7 +247,7 @@ fn main() -> anyhow::Result<ExitCode> {
     );
     // Disable transparent huge pages. The kernel would zero each huge page in full, which takes a
     // third of the time of a short run.
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
+    nethical_platform::disable_huge_pages();
     match Arguments::parse().command {
         Command::Run(arguments) => command::run::run(&arguments.plan()?, &arguments.show),
         Command::Fuzz(arguments) => command::fuzz::fuzz(&arguments),

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use nethical_client::{Client, Protocol};
 use nethical_launcher::ports::Ports;
-use nethical_launcher::process::{Process, clear_inherited_settings, log_tail, state};
+use nethical_launcher::process::{Process, clear_inherited_settings, log_tail};
 
 use crate::turn::ClusterPermit;
 
@@ -300,7 +300,8 @@ impl Cluster {
         // Count the threads too. The main thread can exit before the other threads, which keep the
         // node's sockets and file lock open.
         let threads = std::fs::read_dir(format!("/proc/{}/task", pid.as_raw_nonzero())).map_or(0, Iterator::count);
-        threads > 1 || !matches!(state(pid), None | Some('Z' | 'X'))
+        let state = nethical_platform::status_of(pid.as_raw_nonzero().get().unsigned_abs()).map(|status| status.state);
+        threads > 1 || !matches!(state, None | Some('Z' | 'X'))
     }
 
     /// Restarts a killed node.

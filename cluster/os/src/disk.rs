@@ -320,9 +320,7 @@ impl File for RealFile {
     fn settle(&self) -> BoxFuture<'static, io::Result<()>> {
         self.unblock(|file| {
             file.sync_data()?;
-            // Evict the file from the page cache. A file system may ignore `DontNeed`, but the file
-            // systems commonly used for databases honour it.
-            rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).map_err(io::Error::from)
+            nethical_platform::evict_from_cache(file)
         })
     }
 

@@ -16,8 +16,6 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::sync_channel;
 use std::thread;
 
-use rustix::fs::{Advice, fadvise};
-
 /// Passes the contents of the files to `consume`, in order. If `consume` returns early, the
 /// remaining files are not read.
 ///
@@ -41,10 +39,7 @@ pub fn read_ahead<T>(paths: &[PathBuf], consume: impl FnOnce(&mut dyn Iterator<I
 /// in parallel.
 fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut file = File::open(path)?;
-    for advice in [Advice::Sequential, Advice::WillNeed] {
-        // Ignore errors. If `fadvise` is unsupported, the read still works but is slower.
-        let _ = fadvise(&file, 0, None, advice);
-    }
+    nethical_platform::prefetch(&file);
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes)?;
     Ok(bytes)

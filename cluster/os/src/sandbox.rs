@@ -10,7 +10,6 @@
 
 use std::io::{self, Read, Write};
 use std::os::unix::process::ExitStatusExt;
-use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,7 +82,7 @@ impl Sandbox for ProcessSandbox {
 }
 
 async fn run_child(argument: &'static str, input: Bytes) -> io::Result<std::process::Output> {
-    let mut child = Command::new(own_executable()?)
+    let mut child = Command::new(nethical_platform::own_executable()?)
         .arg0("nethical")
         .arg(argument)
         .env_clear()
@@ -107,12 +106,6 @@ async fn run_child(argument: &'static str, input: Bytes) -> io::Result<std::proc
     let (_, stdout, stderr) =
         futures::future::join3(write, read_up_to(stdout, OUTPUT_BYTES_MAX), read_up_to(stderr, STDERR_BYTES_MAX)).await;
     Ok(std::process::Output { status: child.wait().await?, stdout: stdout?, stderr: stderr? })
-}
-
-/// Returns the path of the running executable. On Linux, the path stays valid even after an upgrade
-/// has replaced the file.
-fn own_executable() -> io::Result<PathBuf> {
-    if cfg!(target_os = "linux") { Ok(PathBuf::from("/proc/self/exe")) } else { std::env::current_exe() }
 }
 
 /// Reads a pipe until EOF or `bytes_max`, and then closes it.
@@ -146,11 +139,10 @@ pub fn serve(limits: Limits, function: fn(&[u8]) -> Vec<u8>) -> io::Result<()> {
     lower_limit(Resource::Core, 0, 0)?;
     // Also mark the process as not dumpable, because `RLIMIT_CORE` does not prevent core dumps that
     // are piped to a program.
-    #[cfg(target_os = "linux")]
-    rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable)?;
+    nethical_platform::protect_memory()?;
     // Exceeding the soft limit raises SIGXCPU, and exceeding the hard limit raises SIGKILL.
     lower_limit(Resource::Cpu, limits.cpu_s, limits.cpu_s + 1)?;
-    if cfg!(target_os = "linux") {
+    if nethical_platform::ENFORCES_DATA_LIMIT {
         let data_bytes = limits.memory_bytes + limits.stack_bytes;
         lower_limit(Resource::Data, data_bytes, data_bytes)?;
     }

@@ -144,14 +144,6 @@ pub fn clear_inherited_settings(command: &mut Command) {
     }
 }
 
-/// Returns the state of a process from `/proc/PID/stat`, such as `T` for stopped or `Z` for a
-/// zombie. Returns `None` if the process does not exist.
-pub fn state(pid: Pid) -> Option<char> {
-    let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
-    let (_, after_name) = stat.rsplit_once(") ")?;
-    after_name.chars().next()
-}
-
 /// Returns the end of a log file, for use in an error message.
 pub fn log_tail(log: &Path) -> String {
     let read = || -> io::Result<String> {
@@ -168,6 +160,9 @@ pub fn log_tail(log: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
+    use rustix::io::Errno;
+    use rustix::process::test_kill_process;
+
     use super::*;
 
     const TIMEOUT: Duration = Duration::from_secs(20);
@@ -207,17 +202,17 @@ mod tests {
         let pid = ignoring.pid().expect("the process runs");
         ignoring.terminate();
         assert!(ignoring.wait_or_kill(Duration::ZERO).await.expect("the process is killed"));
-        assert_eq!(state(pid), None);
+        assert_eq!(test_kill_process(pid), Err(Errno::SRCH));
     }
 
     #[test]
     fn dropping_a_process_kills_and_reaps_it_without_a_runtime() {
         let process = Process::spawn(Command::new("sleep").arg("600")).expect("sleep starts");
         let pid = process.pid().expect("the process runs");
-        assert!(state(pid).is_some());
+        assert_eq!(test_kill_process(pid), Ok(()));
 
         drop(process);
 
-        assert_eq!(state(pid), None);
+        assert_eq!(test_kill_process(pid), Err(Errno::SRCH));
     }
 }

@@ -8,7 +8,6 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::Args;
-use rustix::process::{Signal, set_parent_process_death_signal};
 
 use nethical_cli::member::MemberCommand;
 use nethical_cli::output::{Exit, Format, remark, stop, warn_if_unoptimised};
@@ -147,10 +146,7 @@ fn run_node(args: NodeArgs) -> anyhow::Result<()> {
     crate::telemetry::stderr::install();
     warn_if_unoptimised();
     if args.die_with_parent {
-        set_parent_process_death_signal(Some(Signal::TERM)).context(
-            "arranging for the node to stop when its parent \
-            process exits",
-        )?;
+        nethical_platform::terminate_with_parent().context("arranging for the node to stop with its parent")?;
     }
     if let Some(list) = &args.watch_hooks {
         nethical_cli::govern::hook::watch(list.clone()).context("starting to monitor the installed agent hooks")?;

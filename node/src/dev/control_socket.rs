@@ -7,7 +7,6 @@
 #![allow(clippy::disallowed_methods, reason = "waits for a terminal; there is no node in this process")]
 
 use std::fs::File;
-use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -130,12 +129,9 @@ fn exit_of(code: u8) -> Exit {
     known.into_iter().find(|exit| *exit as u8 == code).unwrap_or(Exit::Failed)
 }
 
-/// Returns a short path to the socket through `/proc/self/fd`, because Unix socket paths are
-/// limited to about 100 bytes. The path is valid only while the returned directory handle is open.
+/// Returns a path to the socket, which is valid only while the returned directory handle is open.
 fn short_path(dir: &Path) -> anyhow::Result<(File, PathBuf)> {
-    let directory = File::open(dir).with_context(|| format!("opening {}", dir.display()))?;
-    let path = format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd());
-    Ok((directory, path.into()))
+    nethical_platform::socket_path(dir, SOCKET).with_context(|| format!("opening {}", dir.display()))
 }
 
 #[cfg(test)]

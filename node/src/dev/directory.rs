@@ -72,7 +72,7 @@ impl DevDirectory {
         for dir in home::nodes(&self.dir)? {
             let pid = std::fs::read_to_string(dir.join("pid")).unwrap_or_default();
             if let Ok(pid) = pid.trim().parse()
-                && runs_from(pid, &dir)
+                && nethical_platform::runs_from(pid, &dir)
             {
                 let id = dir.file_name().unwrap_or_default().to_string_lossy().replace("node-", "");
                 let message =
@@ -82,13 +82,6 @@ impl DevDirectory {
         }
         Ok(())
     }
-}
-
-/// Returns `true` if process `pid` is running and its command line contains a path inside `dir`.
-/// The id alone is not enough, because process ids are reused.
-fn runs_from(pid: u32, dir: &Path) -> bool {
-    let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    String::from_utf8_lossy(&line).split('\0').any(|word| Path::new(word).starts_with(dir))
 }
 
 /// Binds every port and releases it again, so that busy ports are reported before a node starts.

@@ -322,7 +322,7 @@ pub fn describe() {
     for (name, meaning) in TransportCounts::METRICS {
         describe_counter!(*name, meaning.trim());
     }
-    metrics_process::Collector::default().describe();
+    nethical_platform::describe_process_metrics();
     touch();
 }
 

@@ -5,11 +5,11 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use metrics::gauge;
-use metrics_process::{Collector, collector};
 use parking_lot::Mutex;
+use rustix::time::{ClockId, clock_gettime};
 
 use super::metrics::{CPU_USAGE_PERCENT, STORAGE_BYTES};
 
@@ -26,7 +26,7 @@ pub fn watch_storage(data_dir: PathBuf) {
 
 /// Updates the gauges.
 pub fn refresh() {
-    Collector::default().collect();
+    nethical_platform::collect_process_metrics();
     if let Some(percent) = cpu_percent() {
         gauge!(CPU_USAGE_PERCENT).set(percent);
     }
@@ -40,7 +40,7 @@ pub fn refresh() {
 /// the first call.
 #[allow(clippy::disallowed_methods, reason = "measures this process from its outermost layer; decides nothing")]
 fn cpu_percent() -> Option<f64> {
-    let cpu_s = collector::collect().cpu_seconds_total?;
+    let cpu_s = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).ok()?.as_secs_f64();
     let now = Instant::now();
     let (before, cpu_before_s) = LAST_CPU.lock().replace((now, cpu_s))?;
     let elapsed_s = now.duration_since(before).as_secs_f64();

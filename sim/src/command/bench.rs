@@ -194,9 +194,6 @@ fn profile() -> String {
     directory.map_or_else(|| "unknown".to_owned(), |name| name.to_string_lossy().into_owned())
 }
 
-#[allow(clippy::disallowed_methods, reason = "figures name the machine that they were measured on")]
 fn cpu_model() -> String {
-    let text = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-    let named = text.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));
-    named.map_or_else(|| "unknown CPU".to_owned(), |(_, model)| model.trim().to_owned())
+    nethical_platform::cpu_model().unwrap_or_else(|| "unknown CPU".to_owned())
 }

@@ -86,7 +86,7 @@ pub fn config_directory() -> anyhow::Result<PathBuf> {
 /// # Errors
 /// Fails with exit code 2 if neither `$XDG_DATA_HOME` nor `$HOME` is set.
 pub fn data_directory() -> anyhow::Result<PathBuf> {
-    let in_home = if cfg!(target_os = "macos") { "Library/Application Support" } else { ".local/share" };
+    let in_home = if nethical_platform::IS_MACOS { "Library/Application Support" } else { ".local/share" };
     user_directory("XDG_DATA_HOME", in_home)
 }
 

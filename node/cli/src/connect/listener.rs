@@ -3,16 +3,12 @@
 //! Any local user can bind the port of a stopped node. Clients therefore check who owns the
 //! listening socket before they send a credential to it or trust its response.
 
-use std::fs::File;
-use std::io::{BufRead, BufReader};
 use std::net::{SocketAddr, SocketAddrV4, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
 /// The timeout for connecting to a loopback address.
 const CONNECT_WAIT: Duration = Duration::from_millis(200);
-/// The value of `TCP_LISTEN` in the `st` column of `/proc/net/tcp`.
-const LISTEN: &str = "0A";
 
 /// Returns `true` if any process accepts TCP connections at `endpoint`, which has the form
 /// `http://IP:PORT`.
@@ -25,24 +21,13 @@ pub fn is_listening(endpoint: &str) -> bool {
 ///
 /// Only Linux reveals the owner of a socket. On other systems, any listener counts.
 pub fn is_owned_by(endpoint: &str, uid: u32) -> bool {
-    if !cfg!(target_os = "linux") {
-        return is_listening(endpoint);
-    }
     let Ok(address) = endpoint.trim_start_matches("http://").parse::<SocketAddrV4>() else { return false };
-    let Ok(table) = File::open("/proc/net/tcp") else { return false };
-
-    // The columns are described in the kernel's Documentation/networking/proc_net_tcp.rst.
-    let local = format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port());
-    let uid = uid.to_string();
-    BufReader::new(table).lines().map_while(Result::ok).any(|line| {
-        let columns: Vec<&str> = line.split_whitespace().collect();
-        columns.len() > 7 && columns[1] == local && columns[3] == LISTEN && columns[7] == uid
-    })
+    nethical_platform::is_listener_of(address, uid).unwrap_or_else(|| is_listening(endpoint))
 }
 
 /// Like [`is_owned_by`], but asks `lsof` on macOS. That is too slow for every tool call.
 pub fn is_certainly_owned_by(endpoint: &str, uid: u32) -> bool {
-    if !cfg!(target_os = "macos") {
+    if !nethical_platform::IS_MACOS {
         return is_owned_by(endpoint, uid);
     }
     let address = format!("-iTCP@{}", endpoint.trim_start_matches("http://"));

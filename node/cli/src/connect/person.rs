@@ -5,9 +5,11 @@
 //! This is only defence in depth. A process running as that user can hide its ancestor processes or
 //! read the credential file directly (see SECURITY.md).
 
-use std::fs::{self, OpenOptions};
+use std::fs::OpenOptions;
 use std::io::{self, BufRead, BufReader, Write};
 use std::sync::OnceLock;
+
+use nethical_platform::{status_of, variables_of};
 
 /// Environment variables that coding agents set for the commands they run. Variables that users set
 /// themselves, such as `CODEX_HOME`, are deliberately excluded.
@@ -29,30 +31,27 @@ const PROGRAMS: [&str; 4] = ["claude", "codex", "copilot", "gemini"];
 const ANCESTORS_MAX: usize = 64;
 
 /// Detects whether a coding agent started this process, and returns the environment variable or
-/// program name that revealed it. Ancestor processes are inspected only on systems with `/proc`.
+/// program name that revealed it. On macOS, only the names of ancestor processes are inspected.
 pub fn coding_agent() -> Option<&'static str> {
     let own = VARIABLES.into_iter().find(|name| std::env::var_os(name).is_some());
-    let ancestors = std::iter::successors(Some(std::os::unix::process::parent_id()), |pid| parent_of(*pid));
-    own.or_else(|| ancestors.take(ANCESTORS_MAX).find_map(agent_in))
-}
-
-fn parent_of(pid: u32) -> Option<u32> {
-    let status = fs::read(format!("/proc/{pid}/status")).ok()?;
-    let status = String::from_utf8_lossy(&status);
-    status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim().parse().ok()
-}
-
-fn agent_in(pid: u32) -> Option<&'static str> {
-    let read = |file: &str| fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default();
-    sign_of_agent(&String::from_utf8_lossy(&read("comm")), &String::from_utf8_lossy(&read("environ")))
+    own.or_else(|| {
+        let mut pid = std::os::unix::process::parent_id();
+        for _ in 0..ANCESTORS_MAX {
+            let status = status_of(pid)?;
+            if let Some(sign) = sign_of_agent(&status.name, &variables_of(pid)) {
+                return Some(sign);
+            }
+            pid = status.parent;
+        }
+        None
+    })
 }
 
 /// Returns the program name or environment variable that identifies a process as a coding agent, if
-/// any. `environment` is NUL-separated, as in `/proc/<pid>/environ`.
-fn sign_of_agent(program: &str, environment: &str) -> Option<&'static str> {
-    let is_set = |name: &str| environment.split('\0').any(|pair| pair.split('=').next() == Some(name));
-    let program = PROGRAMS.into_iter().find(|name| *name == program.trim());
-    program.or_else(|| VARIABLES.into_iter().find(|name| is_set(name)))
+/// any.
+fn sign_of_agent(program: &str, variables: &[String]) -> Option<&'static str> {
+    let program = PROGRAMS.into_iter().find(|name| *name == program);
+    program.or_else(|| VARIABLES.into_iter().find(|name| variables.iter().any(|variable| variable == name)))
 }
 
 /// Asks a yes/no question on the controlling terminal. The first answer is reused for the rest of
@@ -76,8 +75,8 @@ mod tests {
 
     #[test]
     fn a_coding_agent_is_detected_by_its_program_or_variables_but_not_by_user_settings() {
-        assert_eq!(sign_of_agent("claude\n", ""), Some("claude"));
-        assert_eq!(sign_of_agent("bash\n", "A=1\0CODEX_THREAD_ID=7\0"), Some("CODEX_THREAD_ID"));
-        assert_eq!(sign_of_agent("bash\n", "CODEX_HOME=/x\0NOTE=CLAUDECODE=1\0"), None);
+        assert_eq!(sign_of_agent("claude", &[]), Some("claude"));
+        assert_eq!(sign_of_agent("bash", &["A".into(), "CODEX_THREAD_ID".into()]), Some("CODEX_THREAD_ID"));
+        assert_eq!(sign_of_agent("bash", &["CODEX_HOME".into()]), None);
     }
 }

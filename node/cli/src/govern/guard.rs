@@ -210,8 +210,7 @@ fn start(command: &[String], token_variable: Option<String>) -> anyhow::Result<C
         MCP server after --",
     )?;
     // Prevent the server from reading the API key from the guard's memory or environment.
-    #[cfg(target_os = "linux")]
-    rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable)?;
+    nethical_platform::protect_memory()?;
     let mut server = Command::new(program);
     server.args(rest).env_remove(KEY_VARIABLE);
     if let Some(name) = token_variable {

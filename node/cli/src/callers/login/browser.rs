@@ -30,13 +30,13 @@ const PATH: &str = "/callback";
 pub fn is_here() -> bool {
     let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     let is_remote = is_set("SSH_CONNECTION") && !is_set("BROWSER");
-    !is_remote && (cfg!(target_os = "macos") || ["BROWSER", "DISPLAY", "WAYLAND_DISPLAY"].into_iter().any(is_set))
+    !is_remote && (nethical_platform::IS_MACOS || ["BROWSER", "DISPLAY", "WAYLAND_DISPLAY"].into_iter().any(is_set))
 }
 
 /// Opens a URL in the browser. Failures are ignored because callers also print the URL.
 pub fn open(page: &str) {
     let named = std::env::var("BROWSER").ok().filter(|browser| !browser.is_empty());
-    let usual = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
+    let usual = if nethical_platform::IS_MACOS { "open" } else { "xdg-open" };
     let mut command = Command::new(named.as_deref().unwrap_or(usual));
     let _ = command.arg(page).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
 }

@@ -81,7 +81,7 @@ pub fn add_facts(coder: CodingAgent, event: &mut Event) {
 /// # Errors
 /// Returns what is missing, with a fix.
 pub fn require_available(coder: CodingAgent) -> anyhow::Result<()> {
-    if cfg!(target_os = "macos") {
+    if nethical_platform::IS_MACOS {
         ensure!(Path::new("/usr/bin/sandbox-exec").exists(), "/usr/bin/sandbox-exec is missing");
         return Ok(());
     }

@@ -25,7 +25,7 @@ const LABEL: &str = "local.nethical.node";
 /// The environment variable and value that limit the node's thread count, so that it uses few
 /// resources on a machine with many cores.
 const THREADS: (&str, &str) = ("TOKIO_WORKER_THREADS", "2");
-const HAS_LAUNCHD: bool = cfg!(target_os = "macos");
+const HAS_LAUNCHD: bool = nethical_platform::IS_MACOS;
 /// Timeout for the node to stop.
 const STOP_WAIT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -91,7 +91,7 @@ impl<'a> Service<'a> {
     /// reveals this, and only to the node's user and to root.
     pub fn runs_other_binary(&self) -> bool {
         let identity = |path: &Path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
-        let running = self.pid().and_then(|pid| identity(Path::new(&format!("/proc/{pid}/exe"))));
+        let running = self.pid().and_then(|pid| identity(&nethical_platform::executable_of(pid.unsigned_abs())?));
         running.is_some() && running != identity(&self.layout.binary)
     }
 
@@ -192,8 +192,7 @@ impl<'a> Service<'a> {
     fn detached_pid(&self) -> Option<i32> {
         let directory = &self.layout.node;
         let pid = fs::read_to_string(directory.join("pid")).ok()?.trim().parse::<i32>().ok()?;
-        let line = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-        String::from_utf8_lossy(&line).split('\0').any(|word| Path::new(word).starts_with(directory)).then_some(pid)
+        nethical_platform::runs_from(u32::try_from(pid).ok()?, directory).then_some(pid)
     }
 
     /// Asks the service manager to start the service now and at every login or boot. Returns `false`

@@ -17,7 +17,6 @@ use serde_json::{Value, json};
 
 use super::super::coder::CodingAgent;
 use super::super::event::Event;
-use super::super::service::output_of;
 use super::super::settings::input;
 use super::{Protected, contains, settings_path};
 use crate::files::read_within;
@@ -186,15 +185,13 @@ pub(super) fn confines(event: &Event, hidden: &[PathBuf]) -> Option<bool> {
         modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age >= RELOAD))
     };
     let line = command_line()?;
-    let has_flags = line.split(['\0', ' ']).any(|word| SETTINGS_FLAGS.iter().any(|flag| word.starts_with(flag)));
+    let has_flags = line.split(' ').any(|word| SETTINGS_FLAGS.iter().any(|flag| word.starts_with(flag)));
     Some(!has_flags && files.iter().all(is_settled) && stays_inside(&arguments, &excluded))
 }
 
 /// Returns the command line of the Claude Code process that started this hook.
 fn command_line() -> Option<String> {
-    let pid = std::env::var("CLAUDE_PID").ok()?.parse::<u32>().ok()?.to_string();
-    let from_proc = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).ok();
-    from_proc.or_else(|| output_of("/bin/ps", &["-ww", "-o", "args=", "-p", &pid]))
+    nethical_platform::command_line(std::env::var("CLAUDE_PID").ok()?.parse().ok()?)
 }
 
 /// Returns `true` if neither the arguments of a Bash call nor one of the `excluded` command patterns

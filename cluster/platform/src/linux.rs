@@ -1,0 +1,130 @@
+//! The implementation for Linux. The files under `/proc` are described in `proc(5)`.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader};
+use std::net::SocketAddrV4;
+use std::os::fd::AsRawFd;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Advice, fadvise};
+use rustix::process::{self, DumpableBehavior, Pid, Resource, Rlimit, Signal};
+
+use crate::ProcessStatus;
+
+/// The value of `TCP_LISTEN` in the `st` column of `/proc/net/tcp`.
+const LISTEN: &str = "0A";
+
+/// Evicts a synced file from the page cache, so that later reads return what is on the disk. A file
+/// system may ignore this, but those commonly used for databases do not. Does nothing on macOS.
+pub fn evict_from_cache(file: &File) -> io::Result<()> {
+    Ok(fadvise(file, 0, None, Advice::DontNeed)?)
+}
+
+/// Asks the kernel to read a whole file into the page cache. Does nothing on macOS.
+pub fn prefetch(file: &File) {
+    for advice in [Advice::Sequential, Advice::WillNeed] {
+        // Without the advice, reading is only slower.
+        let _ = fadvise(file, 0, None, advice);
+    }
+}
+
+/// Returns a path for the Unix socket `name` in `directory`. Such paths are limited to about 100
+/// bytes, which only Linux can work around. The path is valid while the returned file is open.
+pub fn socket_path(directory: &Path, name: &str) -> io::Result<(File, PathBuf)> {
+    let handle = File::open(directory)?;
+    let path = format!("/proc/self/fd/{}/{name}", handle.as_raw_fd());
+    Ok((handle, path.into()))
+}
+
+/// Returns whether the user `uid` listens for TCP connections at `address`. Returns `None` on macOS,
+/// which has no fast way to find out.
+pub fn is_listener_of(address: SocketAddrV4, uid: u32) -> Option<bool> {
+    let Ok(table) = File::open("/proc/net/tcp") else { return Some(false) };
+
+    // The columns are described in the kernel's Documentation/networking/proc_net_tcp.rst.
+    let local = format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port());
+    let uid = uid.to_string();
+    Some(BufReader::new(table).lines().map_while(Result::ok).any(|line| {
+        let columns: Vec<&str> = line.split_whitespace().collect();
+        columns.len() > 7 && columns[1] == local && columns[3] == LISTEN && columns[7] == uid
+    }))
+}
+
+/// Disables transparent huge pages for this process, if possible.
+pub fn disable_huge_pages() {
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
+}
+
+/// Prevents core dumps of this process, and prevents other processes of the same user from reading
+/// its memory or environment. Does nothing on macOS.
+pub fn protect_memory() -> io::Result<()> {
+    Ok(process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?)
+}
+
+/// Whether the kernel applies `RLIMIT_DATA` to all allocations of a process.
+pub const ENFORCES_DATA_LIMIT: bool = true;
+
+/// Arranges for this process to receive SIGTERM when its parent exits.
+pub fn terminate_with_parent() -> io::Result<()> {
+    Ok(process::set_parent_process_death_signal(Some(Signal::TERM))?)
+}
+
+/// Sets a resource limit of another process. Fails with `Unsupported` on macOS.
+pub fn set_limit_of(pid: Pid, resource: Resource, limit: Rlimit) -> io::Result<()> {
+    process::prlimit(Some(pid), resource, limit)?;
+    Ok(())
+}
+
+/// Returns a path to the file that a process is executing, which stays valid after an upgrade has
+/// replaced that file. Only the process's user and root can use it. Returns `None` on macOS.
+pub fn executable_of(pid: u32) -> Option<PathBuf> {
+    Some(format!("/proc/{pid}/exe").into())
+}
+
+/// Returns a path with which this process can start its own program again.
+pub fn own_executable() -> io::Result<PathBuf> {
+    Ok("/proc/self/exe".into())
+}
+
+/// Returns the status of a process, or `None` if it does not exist.
+pub fn status_of(pid: u32) -> Option<ProcessStatus> {
+    let stat = read(pid, "stat")?;
+    let (name, rest) = stat.split_once(" (")?.1.rsplit_once(") ")?;
+    let mut fields = rest.split(' ');
+    let state = fields.next()?.chars().next()?;
+    let parent = fields.next()?.parse().ok()?;
+    Some(ProcessStatus { name: name.to_owned(), state, parent })
+}
+
+/// Returns the arguments of a process, separated by spaces, or `None` if it does not exist.
+pub fn command_line(pid: u32) -> Option<String> {
+    Some(read(pid, "cmdline")?.trim_end_matches('\0').replace('\0', " "))
+}
+
+/// Returns the names of the environment variables with which a process started. Returns no names for
+/// another user's process, or on macOS.
+pub fn variables_of(pid: u32) -> Vec<String> {
+    let environment = read(pid, "environ").unwrap_or_default();
+    environment.split('\0').filter_map(|pair| Some(pair.split_once('=')?.0.to_owned())).collect()
+}
+
+fn read(pid: u32, file: &str) -> Option<String> {
+    Some(String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/{file}")).ok()?).into_owned())
+}
+
+/// Returns the model name of the CPU, if it is known.
+pub fn cpu_model() -> Option<String> {
+    let text = fs::read_to_string("/proc/cpuinfo").ok()?;
+    let (_, model) = text.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'))?;
+    Some(model.trim().to_owned())
+}
+
+/// Registers the descriptions of the standard `process_*` metrics. They do not exist on macOS.
+pub fn describe_process_metrics() {
+    metrics_process::Collector::default().describe();
+}
+
+/// Updates the standard `process_*` metrics.
+pub fn collect_process_metrics() {
+    metrics_process::Collector::default().collect();
+}
