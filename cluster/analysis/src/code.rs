@@ -17,11 +17,14 @@ mod tests;
 mod tokens;
 
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::rc::Rc;
+
+use compact_str::CompactString;
 
 use super::fuel::BYTES_PER_UNIT;
 use super::programs::text::unescaped;
-use super::programs::{Flow, UNKNOWN, UNKNOWN_TEXT, Word, bytes_of};
+use super::programs::{Flow, UNKNOWN_TEXT, Word, bytes_of};
 use super::{Footprint, run_text};
 use crate::Danger;
 use functions::Functions;
@@ -89,10 +92,9 @@ struct Value {
     /// The string value, or the path or URL that the value represents. Empty if there is neither.
     word: Word,
     /// The qualified name, such as `os.system`, if the value is a module or function.
-    name: String,
-    /// The items, if the value is a list. Clones share the items, so cloning a list does not
-    /// consume fuel for them again.
-    items: Rc<Vec<Word>>,
+    name: CompactString,
+    /// The items, if the value is a list.
+    items: Items,
     /// Whether the value contains keys, passwords or environment variables.
     is_secret: bool,
     /// Whether the value came from the network.
@@ -103,13 +105,32 @@ struct Value {
     is_hidden: bool,
 }
 
+/// The items of a list. Clones share the items, so cloning a list does not consume fuel for them
+/// again. Most values are not lists, and need no allocation.
+#[derive(Debug, Clone, Default)]
+struct Items(Option<Rc<Vec<Word>>>);
+
+impl Deref for Items {
+    type Target = [Word];
+
+    fn deref(&self) -> &[Word] {
+        self.0.as_ref().map_or(&[], |items| items)
+    }
+}
+
+impl PartialEq for Items {
+    fn eq(&self, other: &Self) -> bool {
+        **self == **other
+    }
+}
+
 impl Value {
-    fn text(text: impl Into<String>) -> Self {
+    fn text(text: impl Into<CompactString>) -> Self {
         Self { word: Word::literal(text), ..Self::default() }
     }
 
-    fn named(name: impl Into<String>) -> Self {
-        Self { name: name.into(), ..Self::text(UNKNOWN) }
+    fn named(name: impl Into<CompactString>) -> Self {
+        Self { name: name.into(), ..Self::text(UNKNOWN_TEXT) }
     }
 
     /// Turns this value into its member `name`, so that `os` becomes `os.system`, for example.
@@ -261,7 +282,7 @@ impl<'a> Reader<'a, '_> {
                 '/' => value.then("/", &next),
                 _ => {
                     value.mix(&next);
-                    Value { word: Word { text: UNKNOWN.into(), ..value.word }, ..value }
+                    Value { word: Word { text: UNKNOWN_TEXT.into(), ..value.word }, ..value }
                 }
             };
         }
@@ -351,7 +372,7 @@ impl<'a> Reader<'a, '_> {
             if known.is_none() && code.contains(['(', '`']) {
                 run_text(code, self.language, &Flow::default(), self.depth + 1, self.found);
             }
-            value = value.then("", &known.unwrap_or_else(|| Value::text(UNKNOWN)));
+            value = value.then("", &known.unwrap_or_else(|| Value::text(UNKNOWN_TEXT)));
         }
         value.then("", &Value::text(unescaped(rest)))
     }
@@ -399,7 +420,7 @@ impl<'a> Reader<'a, '_> {
             }
             (_, Token::Sign('{')) => Value::default(),
             (values, _) => {
-                let items = Rc::new(self.flatten(values));
+                let items = Items(Some(Rc::new(self.flatten(values))));
                 Value {
                     word: values.first().map(|first| first.word.clone()).unwrap_or_default(),
                     items,

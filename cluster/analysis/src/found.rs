@@ -285,7 +285,9 @@ impl Footprint {
     /// `~/photos` is not.
     pub fn locate(&self, word: &Word) -> PathInfo {
         let own = self.environment.knowledge.as_deref();
-        let of = |text: String| PathInfo::with_fuel(&Word { text, is_pattern: word.is_pattern }, own, &self.fuel);
+        let of = |text: String| {
+            PathInfo::with_fuel(&Word { text: text.into(), is_pattern: word.is_pattern }, own, &self.fuel)
+        };
         let path = self.resolve_path(&word.text);
         if !self.charge_path(path.len()) {
             return PathInfo::of(&Word::from(UNKNOWN_TEXT));

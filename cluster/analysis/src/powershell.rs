@@ -77,7 +77,7 @@ struct Value {
 impl Value {
     fn text(text: impl Into<String>) -> Self {
         let text = text.into();
-        Self { words: vec![Word { is_pattern: text.contains(['*', '?']), text }], ..Self::default() }
+        Self { words: vec![Word { is_pattern: text.contains(['*', '?']), text: text.into() }], ..Self::default() }
     }
 
     fn unknown(marks: &Flow) -> Self {
@@ -95,7 +95,7 @@ impl Value {
                 .collect(),
             Some(text) => vec![Word::from(text.as_str())],
             None if flow.is_absent() => Vec::new(),
-            None => vec![Word::literal(UNKNOWN)],
+            None => vec![Word::literal(UNKNOWN_TEXT)],
         };
         Self { words, marks: flow.marks(), type_name: String::new() }
     }
@@ -191,7 +191,7 @@ impl Reader<'_> {
     fn assign(&mut self, target: &Node, value: &Node, input: &Value) -> Value {
         let mut value = self.value(value, input);
         if value.words.is_empty() {
-            value.words.push(Word::literal(UNKNOWN));
+            value.words.push(Word::literal(UNKNOWN_TEXT));
         }
         let mut target = target;
         while let Node::Sequence(inner) | Node::Opaque(inner) = target
@@ -211,7 +211,7 @@ impl Reader<'_> {
         for node in nodes {
             let value = self.value(node, &Value::default());
             all.marks.mark(&value.marks);
-            all.words.extend(if value.words.is_empty() { vec![Word::literal(UNKNOWN)] } else { value.words });
+            all.words.extend(if value.words.is_empty() { vec![Word::literal(UNKNOWN_TEXT)] } else { value.words });
         }
         let Some(first) = all.words.first_mut() else { return Value::default() };
         let written = first.text.to_lowercase();
@@ -230,8 +230,8 @@ impl Reader<'_> {
             }
             "new-object" => {
                 let values: Vec<Value> =
-                    operands().map(|word| Value { marks: all.marks.marks(), ..Value::text(&word.text) }).collect();
-                let type_name = operands().next().map_or(String::new(), |word| word.text.to_lowercase());
+                    operands().map(|word| Value { marks: all.marks.marks(), ..Value::text(&*word.text) }).collect();
+                let type_name = operands().next().map_or(String::new(), |word| word.text.to_lowercase().into());
                 let type_name = type_name.trim_start_matches("system.").to_owned();
                 return self.member(Value { type_name, ..Value::default() }, "new", values.get(1..));
             }

@@ -1,6 +1,8 @@
 //! Command-line words as a program receives them, with placeholders for parts that are only known
 //! at run time.
 
+use compact_str::CompactString;
+
 /// Placeholder for a part of a word that is only known at run time, such as an unknown variable or
 /// the output of a program. For example, the last word of `rm -rf "$DIR/x"` is `\u{fffd}/x`.
 pub const UNKNOWN: char = '\u{fffd}';
@@ -17,7 +19,7 @@ pub const WORD_BYTES: usize = 64;
 pub struct Word {
     /// The expanded text, with [`UNKNOWN`] for unknown parts. `$HOME` expands to `~`, `$PWD` to
     /// `.`, and `$TMPDIR` to `/tmp`. A `~` is left unexpanded.
-    pub text: String,
+    pub text: CompactString,
     /// Whether the word contains an unquoted `*`, `?` or `[…]`, and may therefore expand to many
     /// file names.
     pub is_pattern: bool,
@@ -25,7 +27,7 @@ pub struct Word {
 
 impl Word {
     /// Creates a word that is not a glob pattern.
-    pub fn literal(text: impl Into<String>) -> Self {
+    pub fn literal(text: impl Into<CompactString>) -> Self {
         Self { text: text.into(), is_pattern: false }
     }
 }

@@ -62,7 +62,7 @@ impl Reader<'_, '_> {
             CallKind::Evaluates => self.evaluates(&arguments.values),
             CallKind::Imports => {
                 self.loads(&first.word.text);
-                result.name = first.word.text.trim_start_matches("node:").to_owned();
+                result.name = first.word.text.trim_start_matches("node:").into();
             }
             CallKind::Member => {
                 result = first.clone();
@@ -92,7 +92,7 @@ impl Reader<'_, '_> {
             CallKind::Records => {
                 self.found.danger(Danger::Reconnaissance, "records keystrokes, screen, clipboard, audio or traffic")
             }
-            CallKind::Temporary => result.word.text = format!("/tmp/{UNKNOWN}"),
+            CallKind::Temporary => result.word.text = format!("/tmp/{UNKNOWN}").into(),
             CallKind::Keeps | CallKind::Joins | CallKind::Decodes | CallKind::Hides | CallKind::Letters => {
                 data(arguments).for_each(|value| result.mix(value));
                 if contains_any(owner, &["pickle", "marshal"]) && (result.is_foreign || is_known(first)) {
@@ -128,7 +128,7 @@ impl Reader<'_, '_> {
     }
 
     fn writes(&mut self, file: &Value, content: &[Value]) {
-        let text = content.first().map(|first| first.word.text.clone());
+        let text = content.first().map(|first| first.word.text.to_string());
         let flow = Flow { text, ..flow_of(content) };
         for word in file.words() {
             if !self.charge_copy(flow.bytes()) {
@@ -329,14 +329,18 @@ fn returns(
 ) {
     let first = arguments.values.first();
     let mut texts = |words: &[Word], between: &str| -> String {
-        if found.charge_copy(words.len() * between.len()) { programs::joined(words, between) } else { UNKNOWN.into() }
+        if found.charge_copy(words.len() * between.len()) {
+            programs::joined(words, between)
+        } else {
+            UNKNOWN_TEXT.into()
+        }
     };
     let is_encoded = arguments.values.iter().any(|value| value.word.text == "base64");
     match kind {
         CallKind::Decodes | CallKind::Keeps if kind == CallKind::Decodes || is_encoded => {
             let known = plain(&own.word.text);
             result.is_hidden = known.is_none();
-            result.word.text = known.unwrap_or_else(|| UNKNOWN.into());
+            result.word.text = known.map_or_else(|| UNKNOWN_TEXT.into(), Into::into);
         }
         CallKind::Keeps => {
             result.word = own.word.clone();
@@ -345,17 +349,17 @@ fn returns(
         // The three arms below handle `['rm', 'x'].join(' ')`, `' '.join(['rm', 'x'])` and
         // `os.path.join('a', 'b')`, in that order.
         CallKind::Joins if !function.items.is_empty() => {
-            result.word.text = texts(&function.items, first.map_or(",", |between| &between.word.text));
+            result.word.text = texts(&function.items, first.map_or(",", |between| &between.word.text)).into();
         }
         CallKind::Joins if first.is_some_and(|first| !first.items.is_empty()) => {
             let between = if is_known(function) || function.word.text.is_empty() { &function.word.text } else { "" };
-            result.word.text = texts(first.map_or(&[], |first| &first.items), between);
+            result.word.text = texts(first.map_or(&[], |first| &first.items), between).into();
         }
         CallKind::Joins => {
             let words: Vec<Word> = arguments.values.iter().flat_map(Value::words).cloned().collect();
             let between = if function.name.ends_with("concat") { "" } else { "/" };
             let start = if is_known(function) { [&function.word.text, between].concat() } else { String::new() };
-            result.word.text = start + &texts(&words, between);
+            result.word.text = (start + &texts(&words, between)).into();
         }
         CallKind::Letters => {
             let letter = |value: &Value| value.word.text.parse().ok().and_then(char::from_u32).unwrap_or(UNKNOWN);

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::tokens::Token;
-use super::{CallArguments, Reader, Value};
+use super::{CallArguments, Items, Reader, Value};
 use crate::Footprint;
 use crate::programs::{UNKNOWN_TEXT, WORD_BYTES, bytes_of};
 
@@ -81,14 +81,14 @@ fn merge(known: &mut Value, given: &Value, found: &mut Footprint) -> bool {
     let may_add = is_known && given.items.is_empty() && found.charge_copy(known.items.len() + given.bytes());
     let is_new = may_add && !known.words().contains(&given.word);
     if is_new {
-        let is_shared = Rc::strong_count(&known.items) > 1;
+        let is_shared = known.items.0.as_ref().is_some_and(|items| Rc::strong_count(items) > 1);
         if !found.charge_copy(WORD_BYTES + if is_shared { bytes_of(known.words()) } else { 0 }) {
             return false;
         }
         if known.items.is_empty() {
-            known.items = Rc::new(known.words().to_vec());
+            known.items = Items(Some(Rc::new(known.words().to_vec())));
         }
-        Rc::make_mut(&mut known.items).push(given.word.clone());
+        Rc::make_mut(known.items.0.get_or_insert_default()).push(given.word.clone());
     }
     replaces || is_new || marks(known) != marks_before
 }

@@ -2,7 +2,7 @@
 
 use super::{Reader, Value};
 use crate::programs::text::plain;
-use crate::programs::{self, Flow, UNKNOWN, Word, changes, is_in, network};
+use crate::programs::{self, Flow, UNKNOWN, UNKNOWN_TEXT, Word, changes, is_in, network};
 use crate::{Effects, run_text};
 
 /// Members, such as `FullName` and `Trim`, that return the same path or text as their object. The
@@ -19,7 +19,7 @@ impl Reader<'_> {
         let Some(arguments) = arguments else {
             return if is_in(name, SAME) { object } else { Value::unknown(&marks) };
         };
-        let unknown = Word::literal(UNKNOWN);
+        let unknown = Word::literal(UNKNOWN_TEXT);
         let word = |at: usize| arguments.get(at).and_then(|value| value.words.first()).unwrap_or(&unknown);
         let is_file = is_in(&object.type_name, "io.file io.directory");
         let program =

@@ -132,13 +132,16 @@ fn sources(found: &Footprint) -> impl Iterator<Item = &Knowledge> {
 pub fn mentioned(code: &str, language: &str, found: &mut Footprint) -> Credentials {
     let openers: &[&str] = if language == "sh" { &["%"] } else { &OPENERS };
     let mut all = Credentials::default();
-    let mut at = 0;
-    for piece in code.split_inclusive(|letter: char| !is_of_name(letter)) {
-        let name = piece.trim_end_matches(|letter: char| !is_of_name(letter));
-        if name.contains('_') && is_variable(name) && ends_with_any(&code[..at], openers) {
+    let mut end = 0;
+    // Only names with an underscore are considered, so the search can skip the text between underscores.
+    while let Some(offset) = memchr::memchr(b'_', &code.as_bytes()[end..]) {
+        let underscore = end + offset;
+        let start = code[..underscore].trim_end_matches(is_of_name).len();
+        end = code.len() - code[underscore..].trim_start_matches(is_of_name).len();
+        let name = &code[start..end];
+        if is_variable(name) && ends_with_any(&code[..start], openers) {
             all |= variable(name, found);
         }
-        at += piece.len();
     }
     all
 }

@@ -30,7 +30,8 @@ pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) {
     let could_ask_git = status.is_none() && call.name == "rm" && is_deep;
     let mut are_all_committed = true;
     for word in &args.operands {
-        let is_committed = !word.is_pattern && found.charge_fuel(committed.len()) && committed.contains(&word.text);
+        let is_committed =
+            !word.is_pattern && found.charge_fuel(committed.len()) && committed.iter().any(|path| *path == *word.text);
         are_all_committed &= is_committed;
         deletes_path(word, is_deep, is_committed, found);
         if could_ask_git && !found.lacks_git_status && !word.is_pattern && found.has(Danger::DeletesData) {

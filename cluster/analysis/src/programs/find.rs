@@ -3,7 +3,7 @@
 
 use super::changes::{self, deletes};
 use super::lists::filled;
-use super::{Flow, Invocation, UNKNOWN, Word, bytes_of, first_text, is_in, joined};
+use super::{Flow, Invocation, UNKNOWN_TEXT, Word, bytes_of, first_text, is_in, joined};
 use crate::{Effects, Footprint};
 
 /// The tests and actions of `find` that take one argument.
@@ -99,9 +99,9 @@ impl<'a> Search<'a> {
         let starts = if self.starts.is_empty() { &here[..] } else { self.starts };
         let pattern_bytes: usize = patterns.iter().map(|pattern| pattern.len()).sum();
         if !found.charge_copy(bytes_of(starts) * patterns.len() + pattern_bytes * starts.len()) {
-            return vec![Word::literal(UNKNOWN)];
+            return vec![Word::literal(UNKNOWN_TEXT)];
         }
-        let name = |start: &str, pattern: &str| Word { text: format!("{start}/**/{pattern}"), is_pattern: true };
+        let name = |start: &str, pattern: &str| Word { text: format!("{start}/**/{pattern}").into(), is_pattern: true };
         starts.iter().flat_map(|start| patterns.iter().map(move |pattern| name(&start.text, pattern))).collect()
     }
 }
@@ -128,7 +128,7 @@ pub(super) fn fd(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     let is_command = |word: &Word| matches!(&*word.text, "-x" | "-X" | "--exec" | "--exec-batch");
     if let Some(at) = call.words.iter().position(is_command) {
-        call.runs(&filled(&call.words[at + 1..], "{}", &[Word::literal(UNKNOWN)], found), &Flow::default(), found);
+        call.runs(&filled(&call.words[at + 1..], "{}", &[Word::literal(UNKNOWN_TEXT)], found), &Flow::default(), found);
     }
     Flow { names_things: true, ..Flow::default() }
 }

@@ -70,7 +70,7 @@ pub(super) fn git(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         // Words with an `@` are left out of the finding's description, because they may be URLs
         // that contain a password.
         let words = rest.iter().filter(|word| !word.text.contains('@'));
-        let target = if verb == "push" { super::changes::shown(&super::joined(words, " ")) } else { verb };
+        let target = if verb == "push" { super::changes::shown(&super::joined(words, " ")) } else { verb.into() };
         lost(found, format_args!("{why}: git {target}"));
         return Flow::default();
     }

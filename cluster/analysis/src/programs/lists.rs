@@ -1,7 +1,7 @@
 //! Analyses `xargs` and `parallel`, which run a command for each item in a list.
 
 use super::args::Args;
-use super::{Flow, Invocation, UNKNOWN, WORD_BYTES, Word, bytes_of, spaced};
+use super::{Flow, Invocation, UNKNOWN_TEXT, WORD_BYTES, Word, bytes_of, spaced};
 use crate::Footprint;
 
 /// Substitutes `names` for the placeholder `mark` in a command, or appends them if the command has
@@ -29,7 +29,7 @@ pub(super) fn filled(command: &[Word], mark: &str, names: &[Word], found: &mut F
 }
 
 fn replaced(word: &Word, mark: &str, names: &[Word]) -> Word {
-    let text = word.text.replace(mark, &spaced(names));
+    let text = word.text.replace(mark, &spaced(names)).into();
     Word { text, is_pattern: word.is_pattern || names.iter().any(|name| name.is_pattern) }
 }
 
@@ -37,7 +37,7 @@ fn replaced(word: &Word, mark: &str, names: &[Word]) -> Word {
 /// is.
 fn names(input: &Flow, are_lines: bool, found: &mut Footprint) -> Vec<Word> {
     // The output of `find` is represented by patterns that contain `**`.
-    let word = |text: &str| Word { text: text.trim_matches(['\'', '"']).to_owned(), is_pattern: text.contains("**") };
+    let word = |text: &str| Word { text: text.trim_matches(['\'', '"']).into(), is_pattern: text.contains("**") };
     let texts = input
         .text_or_unknown()
         .split(|letter: char| matches!(letter, '\n' | '\0') || letter.is_whitespace() && !are_lines)
@@ -59,7 +59,8 @@ pub(super) fn xargs(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         None => "",
     };
     let is_elsewhere = args.has("a arg-file");
-    let names = if is_elsewhere { vec![Word::literal(UNKNOWN)] } else { names(call.input, !mark.is_empty(), found) };
+    let names =
+        if is_elsewhere { vec![Word::literal(UNKNOWN_TEXT)] } else { names(call.input, !mark.is_empty(), found) };
     call.runs(&filled(command, mark, &names, found), &call.input.marks(), found)
 }
 

@@ -356,7 +356,7 @@ fn upload(call: &Invocation<'_>, path: &str, found: &mut Footprint) -> Flow {
     }
     // Either the shell or `curl` may expand a glob.
     let mut read = |path: &str| match path.contains(['*', '?', '[']) {
-        true => packs(&Word { text: path.to_owned(), is_pattern: true }, found),
+        true => packs(&Word { text: path.into(), is_pattern: true }, found),
         false => contents(&Word::from(path), found),
     };
     let mut flow = read(path);

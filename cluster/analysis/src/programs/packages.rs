@@ -52,7 +52,7 @@ pub(super) fn manage(call: &Invocation<'_>, publishes: &str, found: &mut Footpri
 fn sets_scripts(call: &Invocation<'_>, found: &mut Footprint) {
     let mut scripts = Vec::new();
     for word in behind(call.words, "set-script").unwrap_or_default().iter().skip(1) {
-        scripts.push(json!({ "script": word.text }));
+        scripts.push(json!({ "script": word.text.as_str() }));
     }
     let assignments = behind(call.words, "pkg").unwrap_or_default().iter().filter_map(|word| word.text.split_once('='));
     for (_, value) in assignments.filter(|(key, _)| key.split(['.', '[']).next() == Some("scripts")) {

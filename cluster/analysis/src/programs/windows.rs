@@ -69,7 +69,7 @@ impl<'a> Parameters<'a> {
                 is_flag || is_in(&name, "rf fr") || SWITCHES.split(' ').any(|switch| switch.starts_with(&name));
             let is_valued = !is_switch || name == "name" && call.name != "get-childitem";
             let next = if value.is_empty() && is_valued { words.next().cloned() } else { None };
-            named.push((name, next.unwrap_or_else(|| Word { text: value.to_owned(), is_pattern: word.is_pattern })));
+            named.push((name, next.unwrap_or_else(|| Word { text: value.into(), is_pattern: word.is_pattern })));
         }
         Self { named, positional }
     }
@@ -109,8 +109,7 @@ pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) {
     let mut targets: Vec<Word> = parameters.paths().into_iter().cloned().collect();
     // In `Get-ChildItem x | Remove-Item`, the paths come from the pipeline.
     if targets.is_empty() && !call.input.is_absent() {
-        targets
-            .extend(call.input.text_or_unknown().lines().map(|line| Word { text: line.to_owned(), is_pattern: true }));
+        targets.extend(call.input.text_or_unknown().lines().map(|line| Word { text: line.into(), is_pattern: true }));
     }
     targets.iter().filter(|word| !is_no_file(word)).for_each(|word| deletes(word, is_deep, found));
 }
@@ -178,7 +177,7 @@ pub(super) fn write(call: &Invocation<'_>, found: &mut Footprint) {
         }
         ([file, rest @ ..], _) => {
             let value = parameters.all("value inputobject").chain(rest.iter().copied()).next();
-            let text = value.map(|word| word.text.clone()).or_else(|| call.input.text.clone());
+            let text = value.map(|word| word.text.to_string()).or_else(|| call.input.text.clone());
             keeps(file, &Flow { text, ..call.input.marks() }, found);
         }
         ([], _) => {}

@@ -385,7 +385,7 @@ impl<'r> Walker<'r> {
                         let own = walker.from.credentials;
                         walker.from.credentials |= earlier;
                         for word in words.iter().skip(start).filter(|_| !own.is_empty()) {
-                            *positions.words.entry(word.text.clone()).or_default() |= own;
+                            *positions.words.entry(word.text.to_string()).or_default() |= own;
                         }
                     }
                 }

@@ -104,7 +104,7 @@ impl Walker<'_> {
     /// Analyses a function that is passed to child shells, as by `export -f NAME`. Any child may
     /// call the function with any arguments.
     fn export(&mut self, name: &Word) {
-        let mut words = vec![Word::literal(UNKNOWN); 10];
+        let mut words = vec![Word::literal(UNKNOWN_TEXT); 10];
         words[0] = name.clone();
         if self.found.charge_copy(bytes_of(&words)) {
             self.conditionally(|walker| walker.call(&words, &Flow::default()));

@@ -106,7 +106,7 @@ impl Walker<'_> {
             if !word.is_pattern || extglob::last_group(&word.text).is_none() {
                 done.push(word);
             } else if !is_ambiguous && let Some(globs) = extglob::expand(&word.text, self.found) {
-                done.extend(globs.into_iter().map(|text| Word { text, is_pattern: true }));
+                done.extend(globs.into_iter().map(|text| Word { text: text.into(), is_pattern: true }));
             } else {
                 self.found.incomplete(UNKNOWN_GLOB);
                 done.extend([word, Word::from(UNKNOWN_TEXT)]);

@@ -118,7 +118,7 @@ impl Walker<'_> {
             self.found.danger(Danger::DestroysSystem, format_args!("overwrites the disk {path}"));
         }
         let is_whole = !appends && output.text.as_ref().is_some_and(|text| !text.contains(UNKNOWN));
-        let file = Word { text: path.to_owned(), is_pattern: path.contains(['*', '?']) };
+        let file = Word { text: path.into(), is_pattern: path.contains(['*', '?']) };
         if appends {
             changes::appends(&file, output, self.found);
         } else {
@@ -139,7 +139,7 @@ impl Walker<'_> {
         }
         let path = self.found.resolve_path(path);
         let (file, _) = self.lookup(Kind::File, &path, 0)?;
-        Some(Flow { text: file.words.first().map(|word| word.text.clone()), ..file.from })
+        Some(Flow { text: file.words.first().map(|word| word.text.to_string()), ..file.from })
     }
 
     /// Analyses a redirection as the equivalent program. For example, `< file` is analysed as

@@ -77,13 +77,13 @@ impl Walker<'_> {
         let function = text(Kind::Function);
         let is_alias = function.is_none();
         let text = function.or_else(|| text(Kind::Alias))?;
-        if self.calls.contains(name) {
+        if self.calls.iter().any(|call| call == name) {
             // An alias may refer to the program of the same name, as in `alias ls='ls -h'`. That is
             // not recursion.
             self.recursions += usize::from(!is_alias);
             return (!is_alias).then(nothing);
         }
-        self.calls.push(name.clone());
+        self.calls.push(name.to_string());
         let outer = self.arguments.replace(words[1..].to_vec());
         let output = self.text(&text, input);
         self.arguments = outer;

@@ -1,7 +1,7 @@
 //! Implements parameter expansion: looks up variables and applies the operators of `${name…}` to
 //! their values.
 
-use super::super::super::programs::{Flow, UNKNOWN, Word, bytes_of, credentials};
+use super::super::super::programs::{Flow, UNKNOWN_TEXT, Word, bytes_of, credentials};
 use super::super::scope::Kind;
 use super::super::tree::Variable;
 use super::{CHOICES_MAX, Walker};
@@ -14,12 +14,12 @@ impl Walker<'_> {
         self.joined(&variable.subscript, input);
         let name = match variable.is_indirect {
             true => self.value(variable.name).and_then(|words| Some(words.first()?.text.clone())).unwrap_or_default(),
-            false => variable.name.to_owned(),
+            false => variable.name.into(),
         };
         let known = self.value(&name).map(|words| indexed(words, variable.index, &name));
         let is_known = known.is_some();
         let is_empty = known.as_ref().is_some_and(|words| words.iter().all(|word| word.text.is_empty()));
-        let value = known.unwrap_or_else(|| vec![Word::literal(UNKNOWN)]);
+        let value = known.unwrap_or_else(|| vec![Word::literal(UNKNOWN_TEXT)]);
         match variable.operator {
             "" | ":?" | "?" => {
                 self.joined(&variable.operand, input);
@@ -38,7 +38,7 @@ impl Walker<'_> {
                 let change = |value: Word| {
                     let is_paid = self.found.charge_fuel((1 + value.text.len()) * (1 + operand.len()));
                     let text = if is_paid { changed(&value.text, operator, &operand) } else { None };
-                    Word { text: text.unwrap_or_else(|| UNKNOWN.into()), ..value }
+                    Word { text: text.map_or_else(|| UNKNOWN_TEXT.into(), Into::into), ..value }
                 };
                 value.into_iter().map(change).collect()
             }
@@ -108,7 +108,7 @@ fn indexed(words: Vec<Word>, index: &str, name: &str) -> Vec<Word> {
         return words;
     }
     let at = if index.is_empty() { Some(0) } else { index.parse::<usize>().ok() };
-    let word = at.map_or_else(|| Some(Word::literal(UNKNOWN)), |at| words.into_iter().nth(at));
+    let word = at.map_or_else(|| Some(Word::literal(UNKNOWN_TEXT)), |at| words.into_iter().nth(at));
     vec![word.unwrap_or_default()]
 }
 
