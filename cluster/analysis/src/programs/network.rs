@@ -140,8 +140,8 @@ pub(super) fn sends_file(what: &Flow, private_file: Option<&str>, to: Option<&Ho
 pub fn streams(what: &Flow, to: Option<&Host>, found: &mut Footprint) {
     sends(what, to, found);
     if let Some(host) = to.filter(|host| what.has_files && host.scope == HostScope::Outside) {
-        let why = format_args!("sends files to {} over a raw socket", shown(&host.name));
-        found.add_danger_for(Danger::SendsFiles, &host.name, why);
+        let name = shown(&host.name);
+        found.add_danger_for(Danger::SendsFiles, &host.name, format_args!("sends files to {name} over a raw socket"));
     }
 }
 
