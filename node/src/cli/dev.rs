@@ -5,11 +5,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::Context;
 use clap::Args;
 use serde::Serialize;
 
 use nethical_cli::callers::console;
-use nethical_cli::connect::http::Admin;
 use nethical_cli::output::{self, Format};
 
 use crate::dev::control_socket::{self, ControlSocket};
@@ -134,8 +134,9 @@ async fn serve_control_socket(cluster: &mut DevCluster, socket: &ControlSocket) 
 async fn report(cluster: &DevCluster, format: Format) -> anyhow::Result<()> {
     let nodes: Vec<NodeReport<'_>> =
         cluster.places().map(|place| NodeReport { place, pid: cluster.pid(place.id), log: place.log() }).collect();
-    let endpoint = nodes.first().map(|node| node.place.url()).unwrap_or_default();
-    let console = console::link(&Admin::new(&endpoint, Some(cluster.token()?))?).await?.url;
+    let first = nodes.first().context("the cluster has no nodes")?.place;
+    let endpoint = first.url();
+    let console = console::link(&first.admin(Some(cluster.token()?))?).await?.url;
     if format == Format::Json {
         let report = Report { data: cluster.data().to_owned(), ca: cluster.ca_path(), endpoint, console, nodes };
         return output::print_json(&report);

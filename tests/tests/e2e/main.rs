@@ -19,6 +19,7 @@ mod chart;
 mod coding;
 mod conversations;
 mod detector;
+mod dev;
 mod erasure;
 mod erasure_scope;
 mod export;
