@@ -23,9 +23,9 @@ docs: commands
     npm ci --silent --ignore-scripts --no-audit --no-fund --prefix node/console
     npm run --silent docs --prefix node/console
 
-# Build the binary and the two test suites for distribution, in target/dist.
+# Build the binary and the two test suites for distribution, in target/dist (requires rustup's llvm-tools).
 dist: commands
-    NETHICAL_REQUIRE_CONSOLE=1 cargo build --profile dist --locked --no-default-features
+    NETHICAL_REQUIRE_CONSOLE=1 deploy/release/optimize
     # Build each suite on its own, so that its features do not reach the node.
     cargo build --profile dist --locked --package nethical-chaos
     cargo build --profile dist --locked --package nethical-sim --features probes
