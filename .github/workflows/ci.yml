@@ -36,6 +36,19 @@ jobs:
           tool: cargo-nextest
       - run: .ci/run
 
+  # This job has not been run yet. Most end-to-end tests need Linux, so it runs the demo instead.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+      # This is also the only job that uses the oldest supported version of Rust.
+      - uses: dtolnay/rust-toolchain@1.90
+      - uses: Swatinem/rust-cache@v2
+      - run: cargo run --locked -- demo
+      - run: cargo test --locked --package nethical-platform --package nethical-launcher
+      - run: cargo check --locked --package nethical-chaos --package nethical-sim
+
   # The simulator needs an optimised build, and takes as long as all other checks together.
   simulator:
     runs-on: ubuntu-24.04
