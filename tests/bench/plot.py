@@ -1,0 +1,49 @@
+"""Draws the results of compare.py, and prints their medians as a Markdown table.
+
+Usage: plot.py RESULTS.json PICTURE.png
+
+Requires matplotlib.
+"""
+
+import json
+import statistics
+import sys
+
+import matplotlib.pyplot as plt
+
+from compare import LATENCY
+
+COLOURS = ["#1f5fa8", "#8fb8e8", "#777777", "#bbbbbb"]
+
+
+def main():
+    with open(sys.argv[1]) as file:
+        results = json.load(file)
+    cases = list(results["Nethical"][0])
+    figure, panels = plt.subplots(len(cases), 1, figsize=(8, 1.6 * len(cases)), layout="constrained")
+    print("| Case |", " | ".join(results), "|")
+    print("|---" * (len(results) + 1) + "|")
+
+    for case, panel in zip(cases, panels):
+        systems = [name for name in results if case in results[name][0]]
+        rounds = [[one[case] for one in results[name]] for name in systems]
+        medians = [statistics.median(values) for values in rounds]
+        labels = [f"{median:.1f} ms" if case == LATENCY else f"{median:,.0f}/s" for median in medians]
+        cells = dict(zip(systems, labels))
+        print(f"| {case} |", " | ".join(cells.get(name, "–") for name in results), "|")
+
+        colours = dict(zip(results, COLOURS))
+        panel.barh(systems, medians, color=[colours[name] for name in systems])
+        for row, (values, label) in enumerate(zip(rounds, labels)):
+            panel.plot(values, [row] * len(values), "k|", markersize=7)
+            panel.annotate(label, (max(values), row), (6, 0), textcoords="offset points", va="center")
+        unit = "milliseconds, lower is better" if case == LATENCY else "actions per second, higher is better"
+        panel.set_title(f"{case} ({unit})", loc="left", fontsize=10, fontweight="bold")
+        panel.set_xlim(0, 1.2 * max(map(max, rounds)))
+        panel.invert_yaxis()
+        panel.spines[["top", "right"]].set_visible(False)
+    figure.savefig(sys.argv[2], dpi=110)
+
+
+if __name__ == "__main__":
+    main()
