@@ -51,6 +51,8 @@ pub struct ClusterKeys {
     pub repository: Option<Repository>,
     /// Locked while this node generates a key.
     pub(crate) generating: tokio::sync::Mutex<()>,
+    /// Locked while this node handles a request to rotate all keys.
+    pub(crate) rotating: tokio::sync::Mutex<()>,
 }
 
 message! {
@@ -385,6 +387,9 @@ async fn rotate(
         sessions::check_recent_login(&keys.auth, &by)?;
     }
 
+    // A queued rotation would replace the keys that the running one is about to report as current.
+    let _rotating = keys.rotating.try_lock().map_err(|_| invalid("another rotation is in progress"))?;
+
     // A node that is still a member would receive the new keys.
     let topology = latest_topology(&keys.control).await?;
     if let Some(member) = topology.present().find(|member| member.state == MemberState::Leaving) {
@@ -409,8 +414,12 @@ async fn rotate(
     if let Err(error) = keys.back_up_records().await {
         problems.push(format!("the new keys are not in the backup yet: {error}"));
     }
+    let keyring = keys.control.keyring.now();
+    if keyring.shared.records.get(MASTER).map(KeyRecord::active_id) != Some(id) {
+        problems.push("a concurrent rotation has already replaced the new master key".to_owned());
+    }
     sometimes!(!homes.is_empty() && problems.is_empty(), "the master key and the backup keys were rotated");
-    let ca_certificate = keys.control.keyring.now().ca().cert_pem.clone();
+    let ca_certificate = keyring.ca().cert_pem.clone();
     Ok(RotatedKeys { master_key: format!("{id:08x}"), homes, ca_certificate, problems })
 }
 

@@ -206,7 +206,7 @@ impl NodeHandles {
             stats = Stats { uses: env, options, topology, rpc, rules, replicas, reader,
                 segment_writer, agents; defaults: sla, refusals, refusals_checked; }
             admission = AdmissionState { uses: env, topology, rpc; defaults: bans, floods; }
-            cluster_keys = ClusterKeys { uses: control, auth, repository; defaults: generating; }
+            cluster_keys = ClusterKeys { uses: control, auth, repository; defaults: generating, rotating; }
             backups = Backups { uses: env, options, topology, rpc, keys, replicas, storage; owns: repository, started_at;
                 defaults: verified; }
             checksums = Checksums { uses: env, rpc, replicas; defaults: latest; }

@@ -8,7 +8,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use nethical_audit::keys::keyring::parse_kek;
 use nethical_audit::keys::recovery::RecoveryKey;
-use nethical_protocol::api::{KeyRotation, RotateMasterKey};
+use nethical_protocol::api::{GetStatus, KeyRotation, RotateMasterKey};
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::files::{read_text_if_exists, replace_durably, with_suffix};
@@ -54,6 +54,8 @@ pub async fn rotate(args: RotateArgs, format: Format) -> anyhow::Result<()> {
         let tried = std::fs::write(&probe, "").and_then(|()| std::fs::remove_file(&probe));
         tried.map_err(|error| stop(Exit::Usage, format!("cannot write {}: {error}", path.display())))?;
     }
+    // Detect a wrong endpoint before there is a new key file that the user would have to keep.
+    admin.call(GetStatus {}).await?;
     let recovery_key = args.new_recovery_key.as_deref().map(create_recovery_key).transpose()?;
     let recovery_public_key = recovery_key.map(|key| hex::encode(key.public_key()));
     let body = KeyRotation { new_ca: args.new_ca.is_some(), recovery_public_key };

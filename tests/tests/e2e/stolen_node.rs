@@ -95,3 +95,31 @@ fn a_rotation_does_not_succeed_until_the_new_keys_are_in_the_backup() {
     machines.kill("zoo");
     machines.ok("nethical backup verify --config zoo/node-1/config.toml --recovery-key new-key");
 }
+
+#[test]
+fn a_rotation_that_cannot_connect_leaves_no_recovery_key() {
+    let machines = Machines::take();
+
+    let rotate = "nethical cluster rotate-keys --endpoint http://127.0.0.1:1 --new-recovery-key new-key";
+    assert_refused(&machines, rotate, "cannot connect");
+
+    assert!(!machines.path("new-key").exists());
+}
+
+#[test]
+fn a_node_refuses_a_rotation_while_it_runs_another() {
+    let mut machines = Machines::take();
+    let host = Machines::new_host();
+    machines.ok(&format!("nethical init zoo --name zoo --region eu-west-1 --host {host}"));
+    machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());
+    machines.set("NETHICAL_ENDPOINT", format!("http://{host}:8000"));
+    machines.start("zoo", &[1]);
+    machines.until("nethical cluster rotate-keys", "now uses master key");
+
+    let curl = "curl -s --noproxy '*' --parallel --parallel-immediate -H \"Authorization: Bearer $NETHICAL_TOKEN\"";
+    let urls = " $NETHICAL_ENDPOINT/v1/cluster/keys/rotate".repeat(8);
+    let responses = machines.ok(&format!("{curl} --json '{{}}' {urls}"));
+
+    assert!(responses.contains("another rotation is in progress"), "{responses}");
+    assert!(responses.contains("ca_certificate"), "one of the rotations succeeds: {responses}");
+}
