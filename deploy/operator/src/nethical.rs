@@ -19,8 +19,26 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct MemberList {
     /// All members, including those that have left.
     pub members: Vec<Member>,
-    /// One element for each partition whose replicas are moving or waiting to move.
-    pub moves: Vec<IgnoredAny>,
+    /// The moves of partitions that are in progress or planned.
+    pub moves: Vec<Move>,
+}
+
+/// A change to the replicas, the leader or the agents of a partition.
+#[derive(Deserialize)]
+pub struct Move {
+    /// The partition's id.
+    pub partition: u32,
+    /// The current step, such as `planned` or `copy`.
+    pub step: String,
+    /// The reason why the step has not completed yet.
+    pub waiting_for: String,
+}
+
+impl Move {
+    /// Returns `true` if the partition is getting a new replica. It may then not survive the loss of a node.
+    pub fn changes_voters(&self) -> bool {
+        matches!(&*self.step, "copy" | "vote" | "confirm")
+    }
 }
 
 /// A member of the cluster.

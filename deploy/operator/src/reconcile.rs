@@ -12,7 +12,7 @@ use kube::{Api, Resource, ResourceExt};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::nethical::{self, Member};
+use crate::nethical::{self, Member, Move};
 use crate::plan::{Observed, Step, plan};
 use crate::resource::{NethicalCluster, Status};
 
@@ -78,10 +78,10 @@ impl Reconciler {
             token: token.as_ref().map(seconds_left).map(Duration::from_secs),
         };
         let mut failure = None;
-        let mut moves = 0;
+        let mut moves = Vec::new();
         match self.nethical.members().await {
             Ok(list) => {
-                moves = list.moves.len();
+                moves = list.moves;
                 observed.members = Some(self.with_ordinals(list.members, &cluster.spec.domain));
             }
             Err(error) => failure = Some(("Unavailable", format!("cannot list the members: {error:#}"))),
@@ -101,10 +101,12 @@ impl Reconciler {
         }
 
         let is_settled = plan.steps.is_empty() && plan.waiting_for.is_empty();
-        let (reason, message) = match failure {
-            Some(failure) => failure,
-            // A pod is ready as soon as it can route requests, which is before its replicas can vote.
-            None if is_settled && moves > 0 => ("Rebalancing", format!("waiting for {moves} partitions to move")),
+        let describe = |one: &Move| format!("partition {}: {}", one.partition, one.waiting_for);
+        // A pod is ready as soon as it can route requests, which is before its replicas can vote.
+        let replicating = moves.iter().find(|one| one.changes_voters()).map(|one| ("Replicating", describe(one)));
+        let (reason, message) = match failure.or(replicating) {
+            Some(state) => state,
+            None if is_settled && !moves.is_empty() => ("Rebalancing", describe(&moves[0])),
             None if is_settled => ("Scaled", format!("{} nodes are ready", observed.desired)),
             None if plan.waiting_for.is_empty() => ("Scaling", "finishing".to_owned()),
             None => {

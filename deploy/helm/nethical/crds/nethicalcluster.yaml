@@ -68,7 +68,7 @@ spec:
                   description: Label selector of the pods.
                   type: string
                 conditions:
-                  description: The condition Ready, whose reason is Scaled, Scaling, Rebalancing, Blocked or Unavailable.
+                  description: The condition Ready, whose reason is Scaled, Scaling, Replicating, Rebalancing, Blocked or Unavailable.
                   type: array
                   items:
                     type: object

@@ -35,7 +35,7 @@
       {{- end }}
     {{- end }}
     {{- range dig "status" "conditions" list (lookup "nethical.io/v1alpha1" "NethicalCluster" .Release.Namespace .Release.Name) }}
-      {{- if eq .reason "Rebalancing" }}
+      {{- if eq .reason "Replicating" }}
         {{- fail "replicas are moving, so restarting a pod could stop the cluster: wait, or set upgradeUnready=true" }}
       {{- end }}
     {{- end }}
