@@ -26,7 +26,6 @@ impl DevDirectory {
     /// Locks a directory, and creates it if necessary.
     pub fn open(dir: &Path) -> anyhow::Result<Self> {
         std::fs::create_dir_all(dir).with_context(|| format!("creating {}", dir.display()))?;
-        // Start nodes with absolute paths, because their working directory may differ.
         let dir = dir.canonicalize().with_context(|| format!("resolving {}", dir.display()))?;
         let path = dir.join("dev.lock");
         let lock = OpenOptions::new().create(true).truncate(false).read(true).write(true).open(&path);
