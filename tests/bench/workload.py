@@ -22,13 +22,13 @@ def small_action(rng):
 
 
 def shell_command(rng):
-    command = f"cd /work/{rng.choice(WORDS)} && grep -rn '{rng.randrange(10**6)}' src | sort | head -20 > found.txt"
+    command = f"cd /home/dev/{rng.choice(WORDS)} && grep -rn '{rng.randrange(10**6)}' src | sort | head -20 > found.txt"
     return "/v1/decisions", {"kind": "code_execution", "name": "Bash", "args": {"command": command}}
 
 
 def script(rng):
     functions = (FUNCTION.format(*rng.sample(WORDS, 3), rng.randrange(1000)) for _ in range(80))
-    args = {"file_path": "/work/farm/stock.py", "content": ("import os\n" + "".join(functions))[:20_000]}
+    args = {"file_path": "/home/dev/farm/stock.py", "content": ("import os\n" + "".join(functions))[:20_000]}
     return "/v1/decisions", {"kind": "data_access", "name": "Write", "args": args}
 
 
