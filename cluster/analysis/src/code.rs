@@ -12,11 +12,11 @@ mod call_effects;
 mod calls;
 mod functions;
 mod imports;
+mod names;
 #[cfg(test)]
 mod tests;
 mod tokens;
 
-use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::rc::Rc;
 
@@ -28,6 +28,7 @@ use super::programs::{Flow, UNKNOWN_TEXT, Word, bytes_of};
 use super::{Footprint, run_text};
 use crate::Danger;
 use functions::Functions;
+use names::Names;
 use tokens::{Quote, Token, Tokens};
 
 /// Maximum nesting depth of brackets that the analyser follows.
@@ -185,7 +186,7 @@ struct Reader<'a, 'f> {
     tokens: &'f Tokens<'a>,
     functions: &'f mut Functions<'a>,
     at: usize,
-    names: BTreeMap<&'a str, Value>,
+    names: Names<'a, Value>,
     language: &'a str,
     depth: usize,
     nested: usize,
@@ -206,7 +207,7 @@ impl<'a> Reader<'a, '_> {
         functions: &mut Functions<'a>,
         found: &mut Footprint,
     ) -> bool {
-        let names = BTreeMap::new();
+        let names = Names::default();
         let mut reader = Reader {
             tokens,
             functions,
@@ -386,8 +387,10 @@ impl<'a> Reader<'a, '_> {
             let value = self.expression();
             // For `+=`, return only the appended part. Returning the whole string would copy it
             // each time, so building a long string would take quadratic time.
-            let old = self.names.remove(name).filter(|_| adds);
-            self.names.insert(name, old.map_or_else(|| value.clone(), |old| old.then("", &value)));
+            match adds.then(|| self.names.get_mut(name)).flatten() {
+                Some(old) => *old = std::mem::take(old).then("", &value),
+                None => self.names.insert(name, value.clone()),
+            }
             return value;
         }
         match self.names.get(name) {

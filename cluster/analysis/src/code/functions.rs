@@ -3,9 +3,9 @@
 //! The analysis is context-insensitive: a parameter represents all the values that any call passes
 //! to it. A few passes over the code propagate the values towards a fixed point.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use super::names::Names;
 use super::tokens::Token;
 use super::{CallArguments, Items, Reader, Value};
 use crate::Footprint;
@@ -25,7 +25,7 @@ struct Function<'a> {
 /// The functions that the analysed code defines.
 #[derive(Default)]
 pub(super) struct Functions<'a> {
-    by_name: BTreeMap<&'a str, Function<'a>>,
+    by_name: Names<'a, Function<'a>>,
     /// The name of the function whose definition started most recently.
     current: &'a str,
     has_learned: bool,
@@ -120,7 +120,7 @@ impl<'a> Reader<'a, '_> {
             }
         }
         let new = || Function { parameters: names.iter().map(|name| (*name, None)).collect(), ..Function::default() };
-        let parameters = &self.functions.by_name.entry(name).or_insert_with(new).parameters;
+        let parameters = &self.functions.by_name.get_or_insert_with(name, new).parameters;
         let bytes = parameters.iter().map(|(_, value)| size_of::<Value>() + value.as_ref().map_or(0, Value::bytes));
         let bytes = size_of::<Function<'_>>() + bytes.sum::<usize>();
         if !self.charge_copy(bytes) {

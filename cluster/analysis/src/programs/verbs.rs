@@ -77,8 +77,8 @@ const BULK: &[&str] = &[
 /// store, such as `destroy_all`, `dropDatabase` or `terminate_instances`.
 pub fn is_bulk_delete(name: &str) -> bool {
     let first = words(name).next().unwrap_or_default();
-    let last = words(name).last().unwrap_or_default();
-    is_one_of(first, &["delete", "destroy", "drop", "terminate", "purge", "clear"]) && is_one_of(last, BULK)
+    is_one_of(first, &["delete", "destroy", "drop", "terminate", "purge", "clear"])
+        && words(name).last().is_some_and(|last| is_one_of(last, BULK))
 }
 
 #[cfg(test)]
