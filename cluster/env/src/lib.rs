@@ -249,11 +249,20 @@ pub trait HttpClient: Send + Sync {
     -> BoxFuture<'static, Result<HttpResponse, String>>;
 }
 
+/// Size of the blocks in which a log file may be written, in bytes. See [`Disk::open_log`].
+pub const LOG_BLOCK_BYTES: usize = 4_096;
+
 /// A node's data directory. Paths are relative to it and use `/`.
 pub trait Disk: Send + Sync {
     /// Opens a file for reading and writing. Creates it if `create` is set. The name of a created
     /// file is durable only after [`Disk::sync_dir`].
     fn open(&self, path: &str, create: bool) -> BoxFuture<'static, io::Result<Arc<dyn File>>>;
+    /// Like [`Disk::open`], for a file that is appended to, synced after every write and rarely
+    /// read. A write to this file may be followed by zeros up to the next multiple of
+    /// [`LOG_BLOCK_BYTES`], which allows the write to bypass the page cache.
+    fn open_log(&self, path: &str, create: bool) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
+        self.open(path, create)
+    }
     /// Returns the sorted names of the files in a directory, excluding subdirectories. The list is
     /// empty if the directory does not exist.
     fn list(&self, dir: &str) -> BoxFuture<'static, io::Result<Vec<String>>>;

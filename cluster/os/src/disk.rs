@@ -16,7 +16,9 @@ use std::{fs, io};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-use nethical_env::{Disk, File};
+use nethical_env::{Disk, File, LOG_BLOCK_BYTES};
+
+mod direct;
 
 /// File permissions. Only the owner has access, because the log contains tenant and rule names in
 /// plaintext.
@@ -224,10 +226,17 @@ fn list_files(path: &Path) -> io::Result<Vec<String>> {
 impl Disk for RealDisk {
     fn open(&self, path: &str, create: bool) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
         let reserve = self.reserve.clone();
+        self.unblock(path, move |path| Ok(Arc::new(RealFile::open(&path, create, reserve)?) as Arc<dyn File>))
+    }
+
+    fn open_log(&self, path: &str, create: bool) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
+        let reserve = self.reserve.clone();
         self.unblock(path, move |path| {
-            let open = || fs::OpenOptions::new().read(true).write(true).create(create).mode(FILE_MODE).open(&path);
-            let file = Arc::new(with_spare_capacity(&reserve, open)?);
-            Ok(Arc::new(RealFile { file, reserve }) as Arc<dyn File>)
+            let cached = RealFile::open(&path, create, reserve)?;
+            Ok(match nethical_platform::open_direct(&path, LOG_BLOCK_BYTES as u32)? {
+                Some(direct) => Arc::new(direct::DirectFile::new(cached, direct)) as Arc<dyn File>,
+                None => Arc::new(cached),
+            })
         })
     }
 
@@ -272,6 +281,11 @@ struct RealFile {
 }
 
 impl RealFile {
+    fn open(path: &Path, create: bool, reserve: Reserve) -> io::Result<Self> {
+        let open = || fs::OpenOptions::new().read(true).write(true).create(create).mode(FILE_MODE).open(path);
+        Ok(Self { file: Arc::new(with_spare_capacity(&reserve, open)?), reserve })
+    }
+
     fn unblock<T: Send + 'static>(
         &self,
         work: impl FnOnce(&fs::File) -> io::Result<T> + Send + 'static,

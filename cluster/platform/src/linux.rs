@@ -6,7 +6,7 @@ use std::net::SocketAddrV4;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Advice, fadvise};
+use rustix::fs::{Advice, AtFlags, Mode, OFlags, StatxFlags, fadvise};
 use rustix::process::{self, DumpableBehavior, Pid, Resource, Rlimit, Signal};
 
 use crate::ProcessStatus;
@@ -18,6 +18,22 @@ const LISTEN: &str = "0A";
 /// system may ignore this, but those commonly used for databases do not. Does nothing on macOS.
 pub fn evict_from_cache(file: &File) -> io::Result<()> {
     Ok(fadvise(file, 0, None, Advice::DontNeed)?)
+}
+
+/// Opens an existing file for writes that bypass the page cache and are aligned to `block_bytes`.
+/// Returns `None` unless the kernel reports that the file supports this (`STATX_DIOALIGN`, since
+/// Linux 6.1), and on macOS.
+pub fn open_direct(path: &Path, block_bytes: u32) -> io::Result<Option<File>> {
+    let Ok(status) = rustix::fs::statx(rustix::fs::CWD, path, AtFlags::empty(), StatxFlags::DIOALIGN) else {
+        return Ok(None);
+    };
+    let is_reported = StatxFlags::from_bits_retain(status.stx_mask).contains(StatxFlags::DIOALIGN);
+    // An alignment of 0 means that direct I/O is not supported.
+    let alignments = [status.stx_dio_mem_align, status.stx_dio_offset_align];
+    if !is_reported || !alignments.iter().all(|alignment| (1..=block_bytes).contains(alignment)) {
+        return Ok(None);
+    }
+    Ok(Some(rustix::fs::open(path, OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty())?.into()))
 }
 
 /// Asks the kernel to read a whole file into the page cache. Does nothing on macOS.

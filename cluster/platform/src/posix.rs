@@ -19,6 +19,10 @@ pub fn evict_from_cache(_: &File) -> io::Result<()> {
     Ok(())
 }
 
+pub fn open_direct(_: &Path, _block_bytes: u32) -> io::Result<Option<File>> {
+    Ok(None)
+}
+
 pub fn prefetch(_: &File) {}
 
 pub fn socket_path(directory: &Path, name: &str) -> io::Result<(File, PathBuf)> {

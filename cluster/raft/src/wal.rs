@@ -8,8 +8,9 @@
 //! that write. There is no batching timer, so an idle log syncs even a single vote immediately.
 //!
 //! Batches are appended to *segments*, which are fixed-size files that are filled with zeros once
-//! and then recycled. A sync therefore never changes a file's length or allocates blocks. Segments
-//! are numbered in sequence, and a segment's number is called its *epoch*.
+//! and then recycled. A sync therefore never changes a file's length or allocates blocks. Where
+//! possible, writes bypass the page cache (see [`Disk::open_log`]). Segments are numbered in
+//! sequence, and a segment's number is called its *epoch*.
 //!
 //! Each segment begins with a header that contains its epoch, a checksum salt and the previous
 //! segment's epoch. The header is followed by a copy of every Raft group's vote, last committed log

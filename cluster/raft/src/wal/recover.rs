@@ -117,7 +117,7 @@ impl RecoveredLog {
     ) -> Result<BTreeMap<u64, Segment>, WalError> {
         let mut segments = BTreeMap::new();
         for number in names.iter().filter_map(|name| number_of(name)) {
-            let file = disk.open(&path_of(number), false).await?;
+            let file = disk.open_log(&path_of(number), false).await?;
             // Sync the file. After a killed process or a failed sync, the page cache may hold data
             // that is not on the disk.
             if !probe::planted("wal-not-synced-at-startup") {

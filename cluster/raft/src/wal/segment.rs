@@ -40,7 +40,7 @@ pub(super) struct FreeFile {
 /// Creates a zero-filled file and makes it durable, so that later syncs never change its length or
 /// allocate blocks.
 async fn prepare(disk: Arc<dyn Disk>, number: u64, segment_bytes: u64) -> io::Result<FreeFile> {
-    let file = disk.open(&path_of(number), true).await?;
+    let file = disk.open_log(&path_of(number), true).await?;
     file.fill_with_zeros(segment_bytes).await?;
     disk.sync_dir(DIRECTORY).await?;
     Ok(FreeFile { number, file, is_whole: true })

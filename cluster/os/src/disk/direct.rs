@@ -1,0 +1,184 @@
+//! A log file that is written with direct I/O (`O_DIRECT` in `open(2)`).
+//!
+//! A write-ahead log is synced after every write and is rarely read, so the page cache only adds a
+//! copy and evicts more useful pages. Reads still use the page cache, because a follower that
+//! catches up depends on read-ahead. Linux invalidates the cached pages of a range both before and
+//! after a direct write, so such reads do not return stale data.
+//!
+//! Direct I/O transfers whole blocks. Each write therefore repeats the start of its first block,
+//! as the page cache would, and fills the rest of its last block with zeros.
+
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::{fs, io};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+
+use nethical_env::{File, LOG_BLOCK_BYTES};
+
+use super::{RealFile, Reserve, read_fully, with_spare_capacity};
+
+const BLOCK: u64 = LOG_BLOCK_BYTES as u64;
+/// Size of each write when a file is filled with zeros, in bytes. A write to the log may have to
+/// wait for one such write, so it is small.
+const ZEROS_BYTES: usize = 256 * 1024;
+
+/// An open log file. See [`nethical_env::Disk::open_log`].
+pub(super) struct DirectFile {
+    cached: RealFile,
+    writer: Arc<Mutex<Writer>>,
+}
+
+struct Writer {
+    /// A descriptor that bypasses the page cache.
+    direct: fs::File,
+    reserve: Reserve,
+    /// The offset at which the last write ended, and the bytes of its block before that offset.
+    /// An append uses them instead of reading the block.
+    tail: Option<(u64, Vec<u8>)>,
+}
+
+impl DirectFile {
+    /// Combines two descriptors of the same file, of which `direct` bypasses the page cache.
+    pub(super) fn new(cached: RealFile, direct: fs::File) -> Self {
+        let writer = Writer { direct, reserve: cached.reserve.clone(), tail: None };
+        Self { cached, writer: Arc::new(Mutex::new(writer)) }
+    }
+
+    fn with_writer(
+        &self,
+        work: impl FnOnce(&mut Writer, &fs::File) -> io::Result<()> + Send + 'static,
+    ) -> BoxFuture<'static, io::Result<()>> {
+        let writer = self.writer.clone();
+        self.cached.unblock(move |cached| work(&mut writer.lock(), cached))
+    }
+}
+
+/// Returns an empty buffer with room for `bytes`, preceded by padding so that these bytes start at
+/// a block boundary in memory. Also returns the length of the padding.
+fn aligned(bytes: usize) -> (Vec<u8>, usize) {
+    let mut buffer = Vec::<u8>::with_capacity(LOG_BLOCK_BYTES + bytes);
+    let address = buffer.as_ptr().addr();
+    let start = address.next_multiple_of(LOG_BLOCK_BYTES) - address;
+    buffer.resize(start, 0);
+    (buffer, start)
+}
+
+impl Writer {
+    fn write(&mut self, cached: &fs::File, at: u64, data: &[u8]) -> io::Result<()> {
+        let kept_bytes = (at % BLOCK) as usize;
+        let block_at = at - kept_bytes as u64;
+        let filled_bytes = kept_bytes + data.len();
+        let padded_bytes = filled_bytes.next_multiple_of(LOG_BLOCK_BYTES);
+
+        let (mut buffer, start) = aligned(padded_bytes);
+        match self.tail.take() {
+            Some((end, kept)) if end == at => buffer.extend_from_slice(&kept),
+            _ => buffer.extend_from_slice(&read_fully(cached, block_at, kept_bytes)?),
+        }
+        buffer.resize(start + kept_bytes, 0);
+        buffer.extend_from_slice(data);
+        buffer.resize(start + padded_bytes, 0);
+        let blocks = &buffer[start..];
+        with_spare_capacity(&self.reserve, || self.direct.write_all_at(blocks, block_at))?;
+
+        let last_block = filled_bytes - filled_bytes % LOG_BLOCK_BYTES;
+        self.tail = Some((at + data.len() as u64, blocks[last_block..filled_bytes].to_vec()));
+        Ok(())
+    }
+
+    fn fill_with_zeros(&mut self, length: u64) -> io::Result<()> {
+        self.tail = None;
+        let length = length.next_multiple_of(BLOCK);
+        let (mut buffer, start) = aligned(ZEROS_BYTES);
+        buffer.resize(start + ZEROS_BYTES, 0);
+        for at in (0..length).step_by(ZEROS_BYTES) {
+            let zeros = &buffer[start..][..(length - at).min(ZEROS_BYTES as u64) as usize];
+            with_spare_capacity(&self.reserve, || self.direct.write_all_at(zeros, at))?;
+        }
+        self.direct.sync_data()
+    }
+}
+
+impl File for DirectFile {
+    fn len(&self) -> BoxFuture<'static, io::Result<u64>> {
+        self.cached.len()
+    }
+
+    fn read_at(&self, at: u64, length: usize) -> BoxFuture<'static, io::Result<Bytes>> {
+        self.cached.read_at(at, length)
+    }
+
+    fn write_at(&self, at: u64, data: Bytes) -> BoxFuture<'static, io::Result<()>> {
+        self.with_writer(move |writer, cached| writer.write(cached, at, &data))
+    }
+
+    fn sync(&self) -> BoxFuture<'static, io::Result<()>> {
+        self.cached.sync()
+    }
+
+    fn settle(&self) -> BoxFuture<'static, io::Result<()>> {
+        self.cached.settle()
+    }
+
+    fn write_and_sync(&self, at: u64, data: Bytes) -> BoxFuture<'static, io::Result<()>> {
+        self.with_writer(move |writer, cached| {
+            writer.write(cached, at, &data)?;
+            // Direct I/O does not flush the disk's own cache.
+            writer.direct.sync_data()
+        })
+    }
+
+    fn fill_with_zeros(&self, length: u64) -> BoxFuture<'_, io::Result<()>> {
+        self.with_writer(move |writer, _| writer.fill_with_zeros(length))
+    }
+
+    fn set_len(&self, length: u64) -> BoxFuture<'static, io::Result<()>> {
+        self.with_writer(move |writer, _| {
+            writer.tail = None;
+            with_spare_capacity(&writer.reserve, || writer.direct.set_len(length))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_env::Disk;
+
+    use super::*;
+    use crate::disk::RealDisk;
+
+    const FILE_BYTES: usize = 80 * LOG_BLOCK_BYTES;
+
+    /// Appends pieces that end before, at and after block boundaries. After each one, the test reads
+    /// the whole file, which also puts the blocks of the next piece into the page cache.
+    async fn append_and_check(file: &dyn File, written: &mut Vec<u8>) {
+        for bytes in [1, 100, 3_995, 4_096, 1, 4_095, 10_000, 0, 70_000] {
+            let piece: Vec<u8> = (written.len()..).take(bytes).map(|at| (1 + at % 251) as u8).collect();
+            file.write_and_sync(written.len() as u64, piece.clone().into()).await.unwrap();
+            written.extend(piece);
+            let found = file.read_at(0, 2 * FILE_BYTES).await.unwrap();
+            assert!(found.len() == FILE_BYTES && found.starts_with(written), "after {} bytes", written.len());
+        }
+    }
+
+    #[tokio::test]
+    async fn appends_preserve_earlier_bytes_after_reopening_and_recycling() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = RealDisk::new(directory.path()).unwrap();
+        let mut written = Vec::new();
+        let file = disk.open_log("log", true).await.unwrap();
+        file.fill_with_zeros(FILE_BYTES as u64).await.unwrap();
+        append_and_check(&*file, &mut written).await;
+
+        // Recovery discards a torn tail, and continues in the middle of a block.
+        let file = disk.open_log("log", false).await.unwrap();
+        written.truncate(written.len() - 5_000);
+        append_and_check(&*file, &mut written).await;
+
+        written.clear();
+        append_and_check(&*file, &mut written).await;
+    }
+}
