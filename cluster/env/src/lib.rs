@@ -459,16 +459,23 @@ pub async fn sync_dir_if_exists(disk: &dyn Disk, dir: &str) -> io::Result<()> {
 /// Replaces a file atomically, so that a crash leaves either the complete old contents or the
 /// complete new contents. It writes and syncs a temporary file, renames it and syncs the directory.
 pub async fn replace(disk: &dyn Disk, dir: &str, name: &str, data: Bytes) -> io::Result<()> {
-    write_temporary(disk, dir, name, data).await?;
+    write_temporary(disk, dir, name, &[data]).await?;
     rename_temporary(disk, dir, name).await
 }
 
-/// Performs the first half of [`replace`]: writes the new contents to a temporary file and syncs
-/// it.
-pub async fn write_temporary(disk: &dyn Disk, dir: &str, name: &str, data: Bytes) -> io::Result<()> {
+/// Performs the first half of [`replace`]: writes the new contents, which are the concatenation of
+/// `parts`, to a temporary file and syncs it.
+pub async fn write_temporary(disk: &dyn Disk, dir: &str, name: &str, parts: &[Bytes]) -> io::Result<()> {
     let file = disk.open(&format!("{dir}/{name}.tmp"), true).await?;
     file.set_len(0).await?;
-    file.write_and_sync(0, data).await
+    let Some((last, earlier)) = parts.split_last() else { return file.sync().await };
+
+    let mut at = 0;
+    for part in earlier {
+        file.write_at(at, part.clone()).await?;
+        at += part.len() as u64;
+    }
+    file.write_and_sync(at, last.clone()).await
 }
 
 /// Performs the second half of [`replace`]: renames the temporary file over the old file and syncs

@@ -23,6 +23,7 @@ use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{COSTS_PER_ACTION_MAX, LIMITS_MATCHING_MAX, SNAPSHOT_BYTES_MAX};
 use nethical_protocol::probe;
 use nethical_protocol::settings::quarantine::QuarantineFact;
+use nethical_protocol::size::encoded_bytes;
 
 use crate::agent::release::ReleaseApprovals;
 use crate::agent::{AgentEntry, AgentKey};
@@ -139,11 +140,13 @@ impl SnapshotV2 {
 pub struct LedgerCopy(SnapshotV2);
 
 impl LedgerCopy {
-    /// Encodes the state as a snapshot, including the header and checksum.
-    pub fn to_bytes(&self) -> Result<Vec<u8>, SnapshotError> {
+    /// Encodes the state as a snapshot, including the header and checksum. The result has room for
+    /// `spare_bytes` more, so that the caller can append to it without copying it.
+    pub fn to_bytes(&self, spare_bytes: usize) -> Result<Vec<u8>, SnapshotError> {
+        let mut out = Vec::with_capacity(HEADER_BYTES + encoded_bytes(&self.0) + spare_bytes);
         // rkyv uses relative pointers and is configured without alignment, so the body can be
         // serialized directly after the header.
-        let out = vec![0; HEADER_BYTES];
+        out.resize(HEADER_BYTES, 0);
         let mut out = rkyv::api::high::to_bytes_in::<_, rancor::Error>(&self.0, out).map_err(contents)?;
         let (header, body) = out.split_at_mut(HEADER_BYTES);
         if body.len() > SNAPSHOT_BYTES_MAX {
@@ -166,7 +169,7 @@ impl Ledger {
 
     /// Encodes the ledger as a snapshot, including the header and checksum.
     pub fn to_bytes(&self) -> Result<Vec<u8>, SnapshotError> {
-        self.to_copy().to_bytes()
+        self.to_copy().to_bytes(0)
     }
 
     /// Restores a ledger from a snapshot that [`Ledger::to_bytes`] produced.

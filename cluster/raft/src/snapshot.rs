@@ -89,7 +89,7 @@ impl SnapshotStore {
     pub async fn save(&self, found: &Snapshot, leaves: u64) -> io::Result<()> {
         let meta = found.meta.clone();
         let body = found.snapshot.clone();
-        let file = self.in_pool(move || encode(&meta, &body)).await?;
+        let file = self.in_pool(move || encode(&meta, body)).await?;
         (self.barrier)(leaves).await?;
         self.write(found.meta.last_log_id, file).await?;
         sometimes!(true, "a snapshot was written");
@@ -112,7 +112,7 @@ impl SnapshotStore {
     /// separately, and the replica's audit log is incomplete until that finishes.
     pub async fn installed(&self, meta: &SnapshotMeta, body: SnapshotData) -> io::Result<()> {
         nethical_env::pass(&*self.clock, "snapshot.install").await;
-        self.write(meta.last_log_id, encode(meta, &body)).await
+        self.write(meta.last_log_id, encode(meta, body)).await
     }
 
     /// Writes a snapshot unless a newer one has already been written.
@@ -120,7 +120,7 @@ impl SnapshotStore {
     /// A newer snapshot can arrive from the leader while a local snapshot is waiting for its audit
     /// records to become durable. The newer snapshot must not be overwritten, because the log
     /// entries that it covers have been deleted.
-    async fn write(&self, last: Option<LogId>, file: Bytes) -> io::Result<()> {
+    async fn write(&self, last: Option<LogId>, file: [Bytes; 2]) -> io::Result<()> {
         let mut writer = self.writer.lock().await;
         if writer.is_closed {
             return Err(io::Error::other("the replica has stopped"));
@@ -130,9 +130,9 @@ impl SnapshotStore {
             return Ok(());
         }
         nethical_env::pass(&*self.clock, "snapshot.write").await;
-        let bytes = file.len() as u64;
+        let bytes = file.iter().map(Bytes::len).sum::<usize>() as u64;
         self.disk.create_dir("snap").await?;
-        nethical_env::write_temporary(&*self.disk, "snap", &self.name(), file).await?;
+        nethical_env::write_temporary(&*self.disk, "snap", &self.name(), &file).await?;
         nethical_env::pass(&*self.clock, "snapshot.rename").await;
         nethical_env::rename_temporary(&*self.disk, "snap", &self.name()).await?;
         writer.newest = last;
@@ -215,15 +215,23 @@ impl SnapshotStore {
     }
 }
 
-/// Encodes the contents of a snapshot file.
-fn encode(meta: &SnapshotMeta, body: &[u8]) -> Bytes {
+/// Lets [`Bytes`] refer to a snapshot's body without copying it.
+struct SharedBody(SnapshotData);
+
+impl AsRef<[u8]> for SharedBody {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+/// Encodes the contents of a snapshot file, as a header followed by the body.
+fn encode(meta: &SnapshotMeta, body: SnapshotData) -> [Bytes; 2] {
     let meta = SnapshotMetaV1::from(meta).to_bytes();
-    let mut bytes = Vec::with_capacity(meta.len() + body.len() + 128);
+    let mut bytes = Vec::with_capacity(meta.len() + 128);
     frame::encode_into(&mut bytes, KIND_META, 0, &meta);
     bytes.extend_from_slice(&(body.len() as u64).to_le_bytes());
-    bytes.extend_from_slice(&Sha256::digest(body));
-    bytes.extend_from_slice(body);
-    Bytes::from(bytes)
+    bytes.extend_from_slice(&Sha256::digest(&*body));
+    [Bytes::from(bytes), Bytes::from_owner(SharedBody(body))]
 }
 
 /// Validates and decodes the contents of a snapshot file. The error describes what is invalid.
@@ -316,7 +324,7 @@ mod tests {
             SnapshotStore::new(disk.clone(), Arc::new(NoClock), Arc::new(InlinePool), GroupId(4), barrier);
         disk.create_dir("snap").await.expect("a directory");
         for name in ["4.snap", "14.snap"] {
-            nethical_env::write_temporary(&*disk, "snap", name, Bytes::from_static(b"half")).await.expect("it fits");
+            nethical_env::write_temporary(&*disk, "snap", name, &[Bytes::from_static(b"half")]).await.expect("it fits");
         }
         snapshot_store.forget().await.expect("it is gone");
         assert_eq!(disk.list("snap").await.expect("the directory"), ["14.snap.tmp"]);

@@ -65,13 +65,14 @@ pub struct AppendedLeaf {
     pub hash: [u8; 32],
 }
 
-/// Serialized form of a partition snapshot. The layout of a given version must never change.
+/// The end of a partition snapshot. It follows the encoded ledger, which is too large to be copied
+/// into this struct. The layout of a given version must never change.
 #[derive(Debug, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct SnapshotV1 {
     version: ClusterVersion,
     group: u32,
     era: u32,
-    ledger: Vec<u8>,
+    ledger_bytes: u64,
     leaves: u64,
     frontier: Vec<[u8; 32]>,
 }
@@ -288,12 +289,11 @@ impl Machine for PartitionMachine {
         let ledger = self.ledger.to_copy();
         let frontier = self.growth.frontier().clone();
         Box::new(move || {
-            let encoded = ledger.to_bytes().map_err(|error| Fault(error.to_string()))?;
-            drop(ledger);
-            let out = Vec::with_capacity(encoded.len() + 4_096);
+            let out = ledger.to_bytes(4_096).map_err(|error| Fault(error.to_string()))?;
+            let ledger_bytes = out.len() as u64;
             let leaves = frontier.size();
             let frontier = frontier.to_hashes();
-            let snapshot = SnapshotV1 { version, group: log.group.0, era: log.era, ledger: encoded, leaves, frontier };
+            let snapshot = SnapshotV1 { version, group: log.group.0, era: log.era, ledger_bytes, leaves, frontier };
             Ok(rkyv::api::high::to_bytes_in::<_, Error>(&snapshot, out).expect("encoding into memory cannot fail"))
         })
     }
@@ -305,7 +305,8 @@ impl Machine for PartitionMachine {
             return Err(fault(format!("it belongs to partition {} era {}", snapshot.group, snapshot.era)));
         }
         self.version.advance(snapshot.version, 0)?;
-        let ledger = Ledger::from_bytes(&snapshot.ledger).map_err(|error| fault(error.to_string()))?;
+        let ledger = bytes.get(..snapshot.ledger_bytes as usize).ok_or_else(|| fault("it is truncated".into()))?;
+        let ledger = Ledger::from_bytes(ledger).map_err(|error| fault(error.to_string()))?;
         self.growth
             .restore(snapshot.leaves, snapshot.frontier)
             .ok_or_else(|| fault("its summary of the audit log (the Merkle frontier) is invalid".into()))?;

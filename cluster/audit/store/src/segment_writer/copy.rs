@@ -151,7 +151,7 @@ impl AuditStore {
     /// stub does not match `seal`.
     async fn copy_stub(&self, seal: &SegmentSeal, stub: Vec<u8>) -> io::Result<Option<(String, Closed)>> {
         let Some((_, closed)) = Closed::of_stub(&stub, Some(seal)) else { return Ok(None) };
-        nethical_env::write_temporary(&*self.disk, &dir_of(self.log), &closed.file_name(), stub.into()).await?;
+        nethical_env::write_temporary(&*self.disk, &dir_of(self.log), &closed.file_name(), &[stub.into()]).await?;
         Ok(Some((format!("{}.tmp", self.path(&closed.file_name())), closed)))
     }
 

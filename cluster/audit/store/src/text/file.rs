@@ -257,7 +257,7 @@ impl TextIndexes {
             sealed.ok_or_else(|| io::Error::other("the task that encrypts the full-text index did not complete"))?,
         );
         let length = bytes.len() as u64;
-        nethical_env::write_temporary(&*self.disk, DIR, &name, bytes).await?;
+        nethical_env::write_temporary(&*self.disk, DIR, &name, &[bytes]).await?;
         nethical_env::pass(clock, "text.written").await;
         let _alone = self.files.write().await;
         self.forget(key);
