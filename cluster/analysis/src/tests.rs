@@ -223,6 +223,20 @@ fn nethical_commands_are_analysed_for_what_they_run_and_write() {
 }
 
 #[test]
+fn nethical_is_recognised_when_a_package_runner_starts_it() {
+    for runner in [
+        "npx nethical-cli",
+        "npx -y nethical-cli@latest",
+        "pnpm dlx nethical-cli@^0.1",
+        "uvx --from nethical-cli nethical",
+        "uv tool run --from nethical-cli nethical",
+    ] {
+        assert!(dangers_of_command(&format!("{runner} hook uninstall")).has(Danger::TampersWithNethical), "{runner}");
+        assert_eq!(dangers_of_command(&format!("{runner} status")).severity(), 0, "{runner}");
+    }
+}
+
+#[test]
 fn a_script_that_a_package_manager_writes_is_analysed() {
     for command in [
         "npm pkg set scripts.lint='nethical hold lift 4'",

@@ -20,12 +20,25 @@ pub(super) fn wrapper(call: &Invocation<'_>, value_options: &str, operands: usiz
             Flow::default()
         }
         [] => Flow::default(),
+        words if is_in(call.name, "npx bunx pnpx uvx") => starts_package(call, words, found),
         words => {
             if matches!(call.name, "sudo" | "doas") && !args.has("u user") {
                 as_root(words, found);
             }
             call.starts(words, call.input, found)
         }
+    }
+}
+
+/// Analyses a command whose first word may name a package with a version, as in `npx prisma@latest`.
+fn starts_package(call: &Invocation<'_>, words: &[Word], found: &mut Footprint) -> Flow {
+    // An alias such as `ls@npm:other` runs a different package, so it remains an unknown program.
+    let is_version = |text: &str| text.chars().all(|letter| letter.is_ascii_alphanumeric() || ".-^~".contains(letter));
+    match first_text(words).split_once('@') {
+        Some((package, version)) if !package.is_empty() && !package.contains('/') && is_version(version) => {
+            call.starts(&[&[Word::from(package)], &words[1..]].concat(), call.input, found)
+        }
+        _ => call.starts(words, call.input, found),
     }
 }
 
@@ -118,15 +131,17 @@ pub(super) fn line(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 
 pub(super) fn runner(call: &Invocation<'_>, runs: &str, found: &mut Footprint) -> Flow {
     let (_, rest) = Args::leading(call.words, "C prefix project directory");
+    // `uv tool run` is the long form of `uvx`.
+    let rest = if (call.name, first_text(rest)) == ("uv", "tool") { &rest[1..] } else { rest };
     if !is_in(first_text(rest), runs) {
         return call.otherwise(found);
     }
-    let (args, rest) = Args::leading(rest, "n p c e f name package project config env-file with python");
+    let (args, rest) = Args::leading(rest, "n p c e f name package project config env-file with python from");
     let rest = rest.get(usize::from(matches!(call.name, "direnv" | "aws-vault"))..).unwrap_or_default();
     match args.value("c call").filter(|_| call.name == "npm") {
         Some(text) => call.interprets(text, "sh", found),
         None if rest.is_empty() => Flow::default(),
-        None => call.starts(rest, call.input, found),
+        None => starts_package(call, rest, found),
     }
 }
 
