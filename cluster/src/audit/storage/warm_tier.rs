@@ -35,8 +35,10 @@ pub const TIER_SEGMENTS: &str = "nethical_audit_tier_segments";
 const EVERY_MS: u64 = 60 * 1_000;
 /// Number of rounds for which a log is skipped after a failed move.
 const BACKOFF_ROUNDS: u32 = 10;
-/// Maximum rate of reads and writes, in bytes per second.
+/// Rate of reads and writes for each segment that is due, in bytes per second.
 const BYTES_PER_S: u64 = 8 * 1024 * 1024;
+/// Maximum rate of reads and writes, in bytes per second.
+const BYTES_PER_S_MAX: u64 = 128 * 1024 * 1024;
 /// Timeout for a status request to another node.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of failed moves listed in one response.
@@ -71,11 +73,17 @@ pub async fn run(storage: Arc<AuditStorage>) {
     }
 }
 
+/// Returns the rate limit for a round in which `due` segments of a log must move. The limit grows with
+/// the backlog. With a fixed limit, the hot tier of a busy node would grow until the disk is full.
+fn bytes_per_s(due: usize) -> u64 {
+    (BYTES_PER_S * due as u64).clamp(BYTES_PER_S, BYTES_PER_S_MAX)
+}
+
 /// Moves or rewrites all segments of a log that are due. Stops and returns `false` at the first
 /// failure.
 async fn reconcile(storage: &AuditStorage, store: &AuditStore) -> bool {
     let Some(old) = old(storage, store).await else { return true };
-    let rate_limit = RateLimit { clock: &*storage.env.clock, bytes_per_s: BYTES_PER_S };
+    let rate_limit = RateLimit { clock: &*storage.env.clock, bytes_per_s: bytes_per_s(old.len()) };
     let rule = storage.replicas.drop_rule(store);
     for first in old.into_iter().chain(store.unswept(&rule)) {
         match store.maintain(first, &rule, &rate_limit).await {
@@ -179,4 +187,23 @@ pub async fn list(storage: Arc<AuditStorage>) -> TierList {
     list.kept_on_nodes.sort_unstable();
     list.kept_on_nodes.dedup();
     list
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_backlog_stays_bounded_at_20_000_records_per_second() {
+        // A move reads the hot segment, and then writes and verifies the warm segment.
+        const MOVED_BYTES_PER_RECORD: u64 = 1_500;
+        const SEGMENT_RECORDS: u64 = 65_536;
+
+        let mut due = 0;
+        for _ in 0..100 {
+            let moving_s = due * SEGMENT_RECORDS * MOVED_BYTES_PER_RECORD / bytes_per_s(due as usize);
+            due = (moving_s + EVERY_MS / 1_000) * 20_000 / SEGMENT_RECORDS;
+            assert!(due < 50, "{due} segments are due");
+        }
+    }
 }
