@@ -14,10 +14,19 @@ const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/comma
 /// An option that at least this many commands share is described only once, at the top of the page.
 const COMMON_FROM: usize = 10;
 
+/// The stable commands, which include their subcommands (see `docs/reference/compatibility.md`).
+#[rustfmt::skip]
+const STABLE: &[&str] = &[
+    "status", "hook install", "hook uninstall", "guard", "submit", "policy", "limit", "approval", "agent", "hold",
+    "channel", "tenant", "apply", "audit verify", "audit prove", "audit key", "audit erase", "audit erasures",
+    "audit legal-hold", "audit query", "audit tail", "audit export", "init", "node", "key", "auth", "backup", "config",
+];
+
 const HEAD: &str = "# Commands
 
 This page is generated from the same definitions as `nethical COMMAND --help`.
 [Output for programs](cli-output.md) describes exit codes, time formats and the output of `-o json`.
+[Compatibility](compatibility.md) explains what a stable command guarantees.
 ";
 
 fn main() -> anyhow::Result<()> {
@@ -41,8 +50,12 @@ fn render() -> String {
     let common: Vec<Vec<String>> =
         uses.into_iter().filter(|(_, count)| *count >= COMMON_FROM).map(|(row, _)| row).collect();
 
-    let list: Vec<Vec<String>> = leaves.iter().map(|command| vec![link(command), about(command)]).collect();
-    let mut page = format!("{HEAD}\n{}", table(&["Command", "What it does"], &list));
+    for stable in STABLE {
+        assert!(leaves.iter().any(|command| is_under(command, stable)), "the stable command `{stable}` is missing");
+    }
+    let row = |command: &&Command| vec![link(command), about(command), stability(command).to_owned()];
+    let list: Vec<Vec<String>> = leaves.iter().map(row).collect();
+    let mut page = format!("{HEAD}\n{}", table(&["Command", "What it does", "Stability"], &list));
     page += "## Common options\n\nMany commands share these options. Each command lists the ones it accepts.\n\n";
     page += &table(&["Option", "Meaning"], &common);
     page.extend(leaves.iter().map(|command| section(command, &common)));
@@ -64,6 +77,15 @@ fn collect<'a>(command: &'a Command, leaves: &mut Vec<&'a Command>) {
 
 fn name(command: &Command) -> &str {
     command.get_bin_name().unwrap_or_else(|| command.get_name())
+}
+
+/// Returns `true` if `command` is `parent` or one of its subcommands.
+fn is_under(command: &Command, parent: &str) -> bool {
+    format!("{} ", name(command)).starts_with(&format!("nethical {parent} "))
+}
+
+fn stability(command: &Command) -> &'static str {
+    if STABLE.iter().any(|stable| is_under(command, stable)) { "stable" } else { "experimental" }
 }
 
 fn link(command: &Command) -> String {

@@ -7,6 +7,8 @@ use serde_json::Value;
 
 use crate::server::http::{openapi, routes};
 
+mod compatibility;
+
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/openapi.json");
 
 #[test]

@@ -24,6 +24,7 @@ type Operation = {
   summary: string;
   description: string;
   security: { key: string[] }[];
+  "x-stability": string;
   parameters: { name: string; in: string; description?: string; schema: Schema }[];
   requestBody?: { content: Content };
   responses: Record<string, { description: string; content?: Content }>;
@@ -42,6 +43,7 @@ This page is generated from the [OpenAPI 3.1 document](openapi.json), which ever
   each role. Send the API key as \`Authorization: Bearer nth_…\`. A development cluster does not require an API key for
   requests from the same host.
 - A failed request returns a [problem document](#problem) (RFC 9457). [Errors](errors.md) explains each code.
+- [Compatibility](compatibility.md) explains how a **stable** route may change. An experimental route may change freely.
 - Unknown fields and unknown query parameters are rejected.`;
 
 /** The heading for each tag, in the order of the page. */
@@ -115,7 +117,7 @@ function routeSection(route: Route): string[] {
 
   return [
     `### ${route.title}`,
-    `${route.summary} ${route.description} Access: ${access(route)}.`,
+    `${route.summary} ${route.description} Access: ${access(route)}. Stability: ${route["x-stability"]}.`,
     table(["Parameter", "In", "Type", "Description"], parameters),
     ...bodies,
     table(["Status", "Response", "Description"], responses),

@@ -16,6 +16,18 @@ const ABOUT: &str = "Nethical authorizes the actions of AI agents. A denied acti
     code. A request is refused if it contains a field or query parameter that is not described here, or the same field \
     twice in one object. The error names the offending field.";
 
+/// Path prefixes of the stable routes (see `docs/reference/compatibility.md`). A route that starts with
+/// one of these prefixes cannot be removed or changed incompatibly after it has been released.
+#[rustfmt::skip]
+const STABLE: &[&str] = &[
+    "/v1/decisions", "/v1/observations", "/hooks/", "/access/", "/.well-known/", "/v1/data/", "/v1/batch/", "/auth",
+    "/request", "/response", "/process_action", "/v1/tenants", "/v1/limits", "/v1/prices", "/v1/policies",
+    "/v1/approvals", "/v1/grants", "/v1/holds", "/v1/agents", "/v1/quarantine-rules", "/v1/channels", "/v1/keys",
+    "/v1/whoami", "/v1/issuers", "/v1/configuration", "/v1/audit/entries", "/v1/audit/tail", "/v1/audit/receipts",
+    "/v1/audit/checkpoint", "/v1/audit/erasures", "/v1/audit/legal-holds", "/v1/audit/keys", "/log/", "/v1/policy",
+    "/v1/login", "/v1/status", "/v1/members", "/v1/backup", "/livez", "/readyz", "/health", "/metrics", "/openapi.json",
+];
+
 /// Returns the document that `/openapi.json` serves.
 pub fn document(routes: &[Route]) -> String {
     let mut paths = Value::Null;
@@ -62,12 +74,14 @@ fn operation(route: &Route, description: &Description) -> Value {
     let (summary, details) = route.doc.split_once("\n\n").unwrap_or((route.doc, ""));
     let (initial, rest) = route.name.split_at(1);
     let security = route.permission.map_or_else(|| json!([]), |permission| json!([{ "key": [permission.as_str()] }]));
+    let is_stable = STABLE.iter().any(|prefix| route.path.starts_with(prefix));
     let mut operation = json!({
         "operationId": initial.to_ascii_lowercase() + rest,
         "tags": [route.tag],
         "summary": unwrapped(summary),
         "description": unwrapped(details),
         "security": security,
+        "x-stability": if is_stable { "stable" } else { "experimental" },
         "parameters": description.parameters,
         "responses": description.responses,
     });

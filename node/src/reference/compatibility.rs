@@ -1,0 +1,203 @@
+//! Checks that the stable routes of every release still work for clients of that release.
+//! `docs/reference/compatibility.md` lists the changes that are allowed.
+//!
+//! Each request and response is flattened into a table of fields, so that components may be renamed
+//! or restructured. The usual tool for this, oasdiff, would add a Go toolchain to the build.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use crate::server::http::{openapi, routes};
+
+/// The OpenAPI documents of earlier releases, compressed with gzip.
+const RELEASES: [&[u8]; 1] = [include_bytes!("../../../tests/compatibility/0.1/openapi.json.gz")];
+
+/// The values that a field can have, merged over all variants of the enclosing types.
+#[derive(Default)]
+struct Field {
+    parent: String,
+    is_required: bool,
+    types: BTreeSet<String>,
+    /// The permitted values. If it is empty, all values of `types` are permitted.
+    values: BTreeSet<String>,
+    /// Upper bounds, by keyword. Lower bounds are negated.
+    bounds: BTreeMap<&'static str, f64>,
+}
+
+/// The fields of a request or response, by path, such as `body.cost[].unit`.
+type Fields = BTreeMap<String, Field>;
+
+fn items(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
+fn members(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    value.as_object().into_iter().flatten()
+}
+
+/// Adds the field at `path` and the fields inside it. Returns the names of its required members.
+fn flatten(document: &Value, schema: &Value, path: &str, fields: &mut Fields) -> BTreeSet<String> {
+    if let Some(reference) = schema["$ref"].as_str() {
+        return flatten(document, document.pointer(&reference[1..]).expect("a component"), path, fields);
+    }
+
+    let field = fields.entry(path.to_owned()).or_default();
+    let types = items(&schema["type"]).chain([&schema["type"]]);
+    field.types.extend(types.filter_map(Value::as_str).map(str::to_owned));
+    field.values.extend(items(&schema["enum"]).map(Value::to_string));
+    for keyword in ["maximum", "maxLength", "maxItems", "minimum", "minLength", "minItems"] {
+        let sign = if keyword.starts_with("max") { 1.0 } else { -1.0 };
+        field.bounds.extend(schema[keyword].as_f64().map(|bound| (keyword, sign * bound)));
+    }
+
+    let properties = members(&schema["properties"]).map(|(name, inner)| (format!(".{name}"), inner));
+    let elements = [("[]".to_owned(), &schema["items"]), (".*".to_owned(), &schema["additionalProperties"])];
+    for (step, inner) in properties.chain(elements).filter(|(_, inner)| inner.is_object()) {
+        add(document, inner, path, &step, fields);
+    }
+
+    let mut required: BTreeSet<String> = items(&schema["required"]).filter_map(Value::as_str).map(Into::into).collect();
+    required.extend(items(&schema["allOf"]).flat_map(|part| flatten(document, part, path, fields)));
+    let variants = items(&schema["oneOf"]).chain(items(&schema["anyOf"]));
+    let of_variants = variants.map(|variant| (variant["type"] == "null", flatten(document, variant, path, fields)));
+    let of_objects = of_variants.filter_map(|(is_null, names)| (!is_null).then_some(names));
+    required.extend(of_objects.reduce(|some, others| &some & &others).unwrap_or_default());
+    required
+}
+
+/// Flattens `schema` into the field at `parent` followed by `step`, and returns that field.
+fn add<'f>(document: &Value, schema: &Value, parent: &str, step: &str, fields: &'f mut Fields) -> &'f mut Field {
+    let path = format!("{parent}{step}");
+    for name in flatten(document, schema, &path, fields) {
+        fields.entry(format!("{path}.{name}")).or_default().is_required = true;
+    }
+    let field = fields.entry(path).or_default();
+    parent.clone_into(&mut field.parent);
+    field
+}
+
+fn request(document: &Value, operation: &Value) -> Fields {
+    let mut fields = Fields::from([(String::new(), Field::default())]);
+    for parameter in items(&operation["parameters"]) {
+        let name = format!("{} parameter {}", parameter["in"], parameter["name"]);
+        add(document, &parameter["schema"], "", &name, &mut fields).is_required = parameter["required"] == true;
+    }
+    let body = &operation["requestBody"];
+    for (media, content) in members(&body["content"]) {
+        let name = format!("request {media} body");
+        add(document, &content["schema"], "", &name, &mut fields).is_required = body["required"] == true;
+    }
+    fields
+}
+
+fn responses(document: &Value, operation: &Value) -> Fields {
+    let mut fields = Fields::new();
+    for (status, response) in members(&operation["responses"]) {
+        fields.entry(format!("response {status}")).or_default();
+        for (name, part) in members(&response["content"]).chain(members(&response["headers"])) {
+            add(document, &part["schema"], "", &format!("response {status} {name}"), &mut fields);
+        }
+    }
+    fields
+}
+
+fn accepts_less(old: &Field, new: &Field) -> bool {
+    let has_fewer_values = !new.values.is_empty() && (old.values.is_empty() || !old.values.is_subset(&new.values));
+    let has_tighter_bound = new.bounds.iter().any(|(name, bound)| old.bounds.get(name).is_none_or(|old| bound < old));
+    !old.types.is_subset(&new.types) || has_fewer_values || has_tighter_bound
+}
+
+/// Returns the changes from `old` to `new` that could break a client of a stable route.
+fn breaking_changes(old: &Value, new: &Value) -> Vec<String> {
+    let mut changes = Vec::new();
+    for (path, methods) in members(&old["paths"]) {
+        for (method, before) in members(methods).filter(|(_, before)| before["x-stability"] == "stable") {
+            let mut report = |field: &str, change: &str| changes.push(format!("{method} {path}: {field} {change}"));
+            let after = &new["paths"][path][method];
+            if after["x-stability"] != "stable" || after["security"] != before["security"] {
+                report("the route", "was removed, is no longer stable or needs another permission");
+                continue;
+            }
+
+            let sent = request(old, before);
+            let accepted = request(new, after);
+            for (name, field) in &sent {
+                if accepted.get(name).is_none_or(|now| accepts_less(field, now)) {
+                    report(name, "was removed or accepts fewer values");
+                }
+            }
+            for (name, field) in accepted.iter().filter(|(_, field)| field.is_required) {
+                if sent.contains_key(&field.parent) && !sent.get(name).is_some_and(|old| old.is_required) {
+                    report(name, "has become required");
+                }
+            }
+
+            let returned = responses(new, after);
+            for (name, field) in responses(old, before) {
+                let is_kept = |now: &Field| now.types.is_subset(&field.types) && now.is_required >= field.is_required;
+                if !returned.get(&name).is_some_and(is_kept) {
+                    report(&name, "was removed, has become optional or has another type");
+                }
+            }
+        }
+    }
+    changes
+}
+
+fn current() -> Value {
+    serde_json::from_str(&openapi::document(&routes::all())).expect("the document is JSON")
+}
+
+#[test]
+fn the_stable_routes_of_earlier_releases_are_compatible() {
+    for release in RELEASES {
+        let old: Value = serde_json::from_reader(flate2::read::GzDecoder::new(release)).expect("JSON");
+        assert_eq!(old["paths"]["/v1/decisions"]["post"]["x-stability"], "stable");
+        let changes = breaking_changes(&old, &current());
+        assert!(changes.is_empty(), "{}", changes.join("\n"));
+    }
+}
+
+#[test]
+fn only_changes_that_can_break_a_client_are_reported() {
+    let object = json!({
+        "type": "object",
+        "required": ["id"],
+        "properties": { "id": { "type": "string", "maxLength": 8 }, "kind": { "type": "string", "enum": ["a", "b"] } },
+    });
+    let content = |name: &str| json!({ "a/b": { "schema": { "$ref": format!("#/{name}") } } });
+    let operation = json!({
+        "x-stability": "stable",
+        "requestBody": { "content": content("in") },
+        "responses": { "200": { "content": content("out") } },
+    });
+    let old = json!({ "paths": { "/a": { "put": operation } }, "in": object, "out": object });
+    let nested = json!({ "type": "object", "required": ["x"], "properties": { "x": { "type": "string" } } });
+
+    for (parent, name, value, is_breaking) in [
+        ("/paths/~1a", "put", Value::Null, true),
+        ("/paths/~1a/put", "security", json!(["admin"]), true),
+        ("/paths/~1a/put", "parameters", json!([{ "in": "query", "name": "q", "required": true }]), true),
+        ("/paths/~1a/put", "parameters", json!([{ "in": "query", "name": "q" }]), false),
+        ("/in", "required", json!(["id", "kind"]), true),
+        ("/in", "required", json!([]), false),
+        ("/in/properties", "kind", Value::Null, true),
+        ("/in/properties", "new", nested.clone(), false),
+        ("/in/properties/id", "maxLength", json!(7), true),
+        ("/in/properties/id", "maxLength", json!(9), false),
+        ("/in/properties/kind", "enum", json!(["a"]), true),
+        ("/in/properties/kind", "enum", json!(["a", "b", "c"]), false),
+        ("", "in", json!({ "oneOf": [object, nested] }), false),
+        ("/out", "required", json!([]), true),
+        ("/out", "required", json!(["id", "kind"]), false),
+        ("/out/properties", "kind", Value::Null, true),
+        ("/out/properties/id", "type", json!(["string", "null"]), true),
+        ("/out/properties/kind", "enum", json!(["a", "b", "c"]), false),
+    ] {
+        let mut new = old.clone();
+        new.pointer_mut(parent).expect("it exists")[name] = value;
+        let changes = breaking_changes(&old, &new);
+        assert_eq!(!changes.is_empty(), is_breaking, "{parent}/{name}: {changes:?}");
+    }
+}
