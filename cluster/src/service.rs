@@ -178,3 +178,5 @@ impl Service for ClusterService {
 
 #[cfg(test)]
 mod hostile_tests;
+#[cfg(test)]
+mod samples;

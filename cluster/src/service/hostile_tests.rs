@@ -3,15 +3,11 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use nethical_protocol::action::{Action, ActionKind, Cost};
-use nethical_protocol::control::{HoldScope, HoldSpec, TenantSpec};
-use nethical_protocol::decision::ItemAnswer;
-use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::message as client;
 use nethical_raft::codec;
 
-use crate::admission::bans::{BanV1, BansV1};
+use super::samples;
+use crate::admission::bans::BansV1;
 use crate::agents::messages::{AgentRequestV1, AgentsRequestV1};
 use crate::approvals::messages::{ApprovalsRequestV1, HookEventRequestV1, ResolveApprovalRequestV1};
 use crate::audit::proofs::messages::{CosignRequestV1, CoverRequestV1, PublishedRequestV1};
@@ -19,9 +15,7 @@ use crate::audit::reader::messages::{LeavesRequestV1, OpenBodiesRequestV1, Recor
 use crate::audit::rotation::messages::SeedsRequestV1;
 use crate::audit::segment_writer::{SegmentPartRequestV1, SegmentRequestV1};
 use crate::audit::storage::messages::{FsckRequestV1, TiersRequestV1};
-use crate::control::messages::{
-    ChangeRequestV1, ChangeResponseV1, ChangeRulesV1, FetchRulesRequestV1, FetchRulesResponseV1,
-};
+use crate::control::messages::{ChangeRequestV1, ChangeResponseV1, FetchRulesRequestV1, FetchRulesResponseV1};
 use crate::erasure::messages::{ErasuresRequestV1, KekRequestV1};
 use crate::holds::messages::{HasActedRequestV1, HeldAgentsRequestV1, HoldAgentRequestV1};
 use crate::membership::messages::{HelloRequestV1, HelloResponseV1, JoinRequestV2, ReplicasRequestV1};
@@ -29,62 +23,13 @@ use crate::quota::messages::{
     LeaseRequestV1, LeaseTotalsRequestV1, RecallRequestV1, SettleRequestV1, SharesRequestV1, UsageRequestV1,
 };
 use crate::route::messages::{DryRunRequestV1, ForwardRequestV1, ForwardResponseV1};
-use crate::rules::transfer::{RulesPageV1, SnapshotCursorV1};
-use crate::rules::{ControlCommandV1, EventV1, RevisedEventV1};
 use crate::runtime::bootstrap::BootstrapRecordV1;
 use crate::runtime::message::Message;
 use crate::runtime::report::ReportRequestV1;
-use crate::runtime::spans::TraceParentV1;
 use crate::stats::alarms::AlarmsRequestV1;
 use crate::stats::messages::RefusalsRequestV1;
 use crate::stats::privacy::bound::BoundedSumsRequestV1;
 use crate::tenants::deletion::AgentsLeftRequestV1;
-
-fn action() -> Action {
-    Action {
-        request_id: "r".into(),
-        client_chosen: true,
-        issued_at_ms: 1,
-        tenant: "t".into(),
-        agent: "a".into(),
-        session: "s".into(),
-        cohort: "c".into(),
-        region: "eu-west-1".into(),
-        kind: ActionKind::ToolCall,
-        name: "wire".into(),
-        resource_type: "account".into(),
-        resource_id: "7".into(),
-        args_json: r#"{"amount":5}"#.into(),
-        context_json: "{}".into(),
-        cost: vec![Cost::charged("tokens", 5)],
-        explain: false,
-        approval: String::new(),
-        is_critical: false,
-        wants_receipt: false,
-        owner: String::new(),
-    }
-}
-
-/// Returns the encodings of several valid messages of different kinds.
-fn samples() -> Vec<Vec<u8>> {
-    let actions = vec![action(), action()];
-    let answers = vec![ItemAnswer { request_id: "r".into(), result: Err(Problem::new(Code::NotLeader, "no")) }];
-    let trace = Some(TraceParentV1 { trace_id: [1; 16], span_id: [2; 8] });
-    let tenant = EventV1::Tenant { spec: TenantSpec::named("t"), wrapped_key: vec![1; 60] };
-    let events = vec![RevisedEventV1 { revision: ControlRevision(1), by: "a1".into(), at_ns: 0, event: tenant }];
-    let hold = ControlCommandV1::PlaceHold(HoldSpec::new(HoldScope::Tenant { tenant: "t".into() }));
-    let own = [
-        ForwardRequestV1 { group: 2, deadline_ms: 9, actions: actions.clone(), trace }.to_bytes(),
-        ForwardResponseV1 { leader: Some(1), answers }.to_bytes(),
-        FetchRulesRequestV1 { node: 1, cursor: SnapshotCursorV1::default(), known: 2, applied: vec![(2, 3), (4, 5)] }
-            .to_bytes(),
-        FetchRulesResponseV1::Page(RulesPageV1 { events, ..RulesPageV1::default() }).to_bytes(),
-        ChangeRequestV1 { by: "a1".into(), change: ChangeRulesV1::Command(hold) }.to_bytes(),
-        BansV1 { bans: vec![BanV1 { address: 1, number: 2, left_ms: 3 }] }.to_bytes(),
-    ];
-    let of_clients = client::DecideV1 { deadline_ms: 9, actions }.to_bytes();
-    own.iter().map(|bytes| bytes.to_vec()).chain([of_clients]).collect()
-}
 
 /// Tries to decode the bytes as each of the given types. Any value that decodes must also encode
 /// again.
@@ -126,8 +71,8 @@ proptest! {
         length in prop::option::of(any::<prop::sample::Index>()),
         foreign in prop::option::weighted(0.1, prop::collection::vec(any::<u8>(), 0..300)),
     ) {
-        let samples = samples();
-        let mut bytes = sample.get(&samples).clone();
+        let samples = samples::all();
+        let mut bytes = sample.get(&samples).bytes.clone();
         changes.iter().for_each(|(at, value)| *at.get_mut(&mut bytes) = *value);
         if let Some((at, value)) = word {
             let at = at.index(bytes.len() - 4);

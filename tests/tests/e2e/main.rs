@@ -17,6 +17,7 @@ mod channels;
 mod chaos;
 mod chart;
 mod coding;
+mod compatibility;
 mod conversations;
 mod detector;
 mod dev;

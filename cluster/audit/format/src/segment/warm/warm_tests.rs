@@ -1,6 +1,7 @@
 //! Tests of warm segments: round trips, dropping bodies, and detection of modified bytes.
 
 use proptest::prelude::*;
+use sha2::{Digest, Sha256};
 
 use nethical_protocol::ids::{GroupId, KeyedId, LogId};
 
@@ -80,6 +81,19 @@ fn read(seal: &SegmentSeal, file: &[u8]) -> (Vec<Read>, Result<WarmSums, crate::
     let mut records = Vec::new();
     let checked = check_warm(seal, file, |index, leaf, body| records.push((index, leaf.to_vec(), body.to_vec())));
     (records, checked)
+}
+
+#[test]
+fn the_segment_formats_of_release_0_1_are_still_written_and_read() {
+    let (seal, records) = hot();
+    // The seal covers every byte of the hot segment, which all replicas must write identically.
+    let pinned = "61f0d615d49bbe97988613d517b11d33becbd3fb74e57361f8a260270faa34a4";
+    assert_eq!(hex::encode(Sha256::digest(seal.encode())), pinned);
+
+    // The bytes of a new warm segment depend on the version of zstd, so only reading is checked.
+    let (found, checked) = read(&seal, include_bytes!("../../../../../../tests/compatibility/0.1/segment.warm"));
+    checked.expect("it matches the seal");
+    assert!(found.into_iter().map(|(_, leaf, body)| (leaf, body)).eq(records));
 }
 
 #[test]

@@ -1,0 +1,142 @@
+//! Sample messages for the tests of decoders, and the golden test that freezes their encodings.
+
+use bytes::Bytes;
+
+use nethical_protocol::action::{Action, ActionKind, Cost};
+use nethical_protocol::control::{HoldScope, HoldSpec, TenantSpec};
+use nethical_protocol::decision::{ActionOutcome, Decision, ItemAnswer};
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
+use nethical_protocol::message as client;
+use nethical_raft::codec::{self, LogIdV1, VoteV1};
+
+use crate::admission::bans::{BanV1, BansV1};
+use crate::control::messages::{ChangeRequestV1, ChangeRulesV1, FetchRulesRequestV1, FetchRulesResponseV1};
+use crate::route::messages::{ForwardRequestV1, ForwardResponseV1};
+use crate::rules::transfer::{RulesPageV1, SnapshotCursorV1};
+use crate::rules::{ControlCommandV1, EventV1, RevisedEventV1};
+use crate::runtime::message::Message;
+use crate::runtime::spans::TraceParentV1;
+
+/// The samples as release 0.1 encoded them. Each line has a type's name and its bytes in hexadecimal.
+const GOLDEN: &str = include_str!("../../../tests/compatibility/0.1/messages.txt");
+
+/// An encoded message.
+pub(super) struct Sample {
+    name: &'static str,
+    pub(super) bytes: Vec<u8>,
+    /// Decodes a message of the same type, and encodes it again.
+    reencode: fn(&[u8]) -> Option<Vec<u8>>,
+}
+
+macro_rules! sample {
+    ($type:ty, $value:expr) => {
+        Sample {
+            name: stringify!($type).rsplit([':', ' ']).next().expect("a name"),
+            bytes: <$type>::to_bytes(&$value).to_vec(),
+            reencode: |bytes| Some(<$type>::from_bytes(bytes).ok()?.to_bytes().to_vec()),
+        }
+    };
+}
+
+fn action() -> Action {
+    Action {
+        request_id: "r".into(),
+        client_chosen: true,
+        issued_at_ms: 1,
+        tenant: "t".into(),
+        agent: "a".into(),
+        session: "s".into(),
+        cohort: "c".into(),
+        region: "eu-west-1".into(),
+        kind: ActionKind::ToolCall,
+        name: "wire".into(),
+        resource_type: "account".into(),
+        resource_id: "7".into(),
+        args_json: r#"{"amount":5}"#.into(),
+        context_json: "{}".into(),
+        cost: vec![Cost::charged("tokens", 5)],
+        explain: false,
+        approval: String::new(),
+        is_critical: false,
+        wants_receipt: false,
+        owner: String::new(),
+    }
+}
+
+/// Returns a valid message of each type that clients or Raft use, and of some other RPCs.
+pub(super) fn all() -> Vec<Sample> {
+    client_samples().into_iter().chain(raft_samples()).chain(control_samples()).collect()
+}
+
+fn client_samples() -> Vec<Sample> {
+    let decision: Decision = serde_json::from_str(include_str!("sample-decision.json")).expect("a decision");
+    let settlement = serde_json::json!({
+        "decision_id": "2.1.7", "state": "committed", "charged": { "tokens": 4 }, "quota": [], "settled_at_ns": 9,
+        "replayed": false, "audit": decision.audit,
+    });
+    let settlement = serde_json::from_value(settlement).expect("a settlement");
+    let outcome = ActionOutcome::Used(vec![("tokens".into(), 4)]);
+    let settle = client::SettleV1 { deadline_ms: 9, decision: decision.decision_id, outcome };
+    let problem = Problem::new(Code::NotLeader, "no");
+    let answers = [Ok(decision), Err(problem.clone())].map(|result| ItemAnswer { request_id: "r".into(), result });
+    let leaders = vec![(GroupId(2), "n1:9000".into())];
+    let trace = Some(TraceParentV1 { trace_id: [1; 16], span_id: [2; 8] });
+    vec![
+        sample!(client::DecideV1, client::DecideV1 { deadline_ms: 9, actions: vec![action(), action()] }),
+        sample!(client::DecidedV1, client::DecidedV1 { answers: answers.to_vec(), leaders }),
+        sample!(client::ProblemV1, client::ProblemV1 { problem }),
+        sample!(client::SettleV1, settle),
+        sample!(client::SettledV1, client::SettledV1 { settlement }),
+        sample!(client::IdentifyV1, client::IdentifyV1 { key: "key".into() }),
+        sample!(client::IdentifiedV1, client::IdentifiedV1 { name: "ann".into() }),
+        sample!(ForwardRequestV1, ForwardRequestV1 { group: 2, deadline_ms: 9, actions: vec![action()], trace }),
+        sample!(ForwardResponseV1, ForwardResponseV1 { leader: Some(1), answers: answers.to_vec() }),
+    ]
+}
+
+fn raft_samples() -> Vec<Sample> {
+    let group = 2;
+    let target = 3;
+    let vote = VoteV1 { term: 4, voted_for: 5, committed: true };
+    let id = |index| LogIdV1 { term: 4, index };
+    let last = Some(id(7));
+    let entries = vec![codec::EntryV1 { id: id(8), kind: 1, data: Bytes::from_static(b"entry") }];
+    let append = codec::AppendV1 { group, target, vote, prev: last, entries, commit: Some(id(6)) };
+    let membership = codec::MembershipV1 { voters: vec![vec![5]], sites: vec![(5, NodeId(1))] };
+    let meta = codec::SnapshotMetaV1 { last, membership_at: Some(id(1)), membership };
+    let chunk = codec::ChunkV1 { group, target, vote, meta, digest: [9; 32], total: 11, offset: 10, data: vec![1] };
+    vec![
+        sample!(codec::AppendV1, append),
+        sample!(codec::AppendResponseV1, codec::AppendResponseV1::Conflict(id(7))),
+        sample!(codec::VoteRequestV1, codec::VoteRequestV1 { group, target, vote, last, transfer_from: None }),
+        sample!(codec::VoteResponseV1, codec::VoteResponseV1::Vote { vote, last, granted: true }),
+        sample!(codec::TransferV1, codec::TransferV1 { group, target, from: vote, last }),
+        sample!(codec::ChunkV1, chunk),
+        sample!(codec::ChunkResponseV1, codec::ChunkResponseV1::Done(vote)),
+    ]
+}
+
+fn control_samples() -> Vec<Sample> {
+    let tenant = EventV1::Tenant { spec: TenantSpec::named("t"), wrapped_key: vec![1; 60] };
+    let events = vec![RevisedEventV1 { revision: ControlRevision(1), by: "a1".into(), at_ns: 0, event: tenant }];
+    let hold = ControlCommandV1::PlaceHold(HoldSpec::new(HoldScope::Tenant { tenant: "t".into() }));
+    let fetch = FetchRulesRequestV1 { node: 1, cursor: SnapshotCursorV1::default(), known: 2, applied: vec![(2, 3)] };
+    vec![
+        sample!(FetchRulesRequestV1, fetch),
+        sample!(FetchRulesResponseV1, FetchRulesResponseV1::Page(RulesPageV1 { events, ..RulesPageV1::default() })),
+        sample!(ChangeRequestV1, ChangeRequestV1 { by: "a1".into(), change: ChangeRulesV1::Command(hold) }),
+        sample!(BansV1, BansV1 { bans: vec![BanV1 { address: 1, number: 2, left_ms: 3 }] }),
+    ]
+}
+
+#[test]
+fn messages_from_release_0_1_decode_to_the_same_values() {
+    let samples = all();
+    for (name, bytes) in GOLDEN.lines().filter_map(|line| line.split_once(' ')).filter(|(name, _)| *name != "#") {
+        let sample = samples.iter().find(|sample| sample.name == name).expect(name);
+        // The bytes themselves may differ, because a CBOR type can gain optional fields.
+        let reencoded = (sample.reencode)(&hex::decode(bytes).expect(name));
+        assert_eq!(reencoded.map(hex::encode), Some(hex::encode(&sample.bytes)), "{name}");
+    }
+}
