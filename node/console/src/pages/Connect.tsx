@@ -47,7 +47,7 @@ print(search("hello"))`,
   TypeScript: {
     docs: "/docs/how-to/connect/typescript.html",
     code: ({ endpoint, tenant }) => `// npm install ./sdk/typescript
-import { Nethical } from "nethical";
+import { Nethical } from "nethical-sdk";
 
 const guard = new Nethical({ endpoints: "${endpoint}", tenant: ${JSON.stringify(tenant)}, agent: "my-agent" });
 const search = guard.tool("search", async ({ query }) => "results for " + query);
