@@ -42,6 +42,25 @@ jobs:
       - name: Run new seeds over QUIC
         run: target/release/nethical-sim fuzz --seeds 200 --net quic --jobs "$(nproc)"
 
+  # The baseline is a week old, so that several small regressions add up.
+  instructions:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+      - uses: dtolnay/rust-toolchain@stable
+      - run: sudo apt-get update && sudo apt-get install --yes valgrind
+      - name: Build the baseline
+        run: |
+          git checkout "$(git rev-list -1 --first-parent --before='1 week ago' HEAD)"
+          cargo build --release --locked
+          cp target/release/nethical "$RUNNER_TEMP/baseline"
+          git checkout "$GITHUB_SHA"
+      - run: cargo build --release --locked
+      - run: python3 -B tests/bench/instructions.py target/release/nethical "$RUNNER_TEMP/baseline"
+
   all:
     runs-on: ubuntu-24.04
     timeout-minutes: 300
