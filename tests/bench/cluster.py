@@ -34,6 +34,12 @@ def running(command, log, **options):
             process.kill()
 
 
+def resident_mib(pid):
+    """Returns the resident memory of a process. It needs Linux."""
+    pages = int(pathlib.Path(f"/proc/{pid}/statm").read_text().split()[1])
+    return pages * os.sysconf("SC_PAGE_SIZE") // 2**20
+
+
 class Cluster:
     """The files of a cluster. They are deleted at the end of a `with` block."""
 
@@ -78,6 +84,9 @@ class Cluster:
 
     def url(self, node):
         return f"{'https' if self.has_tls else 'http'}://127.0.0.1:{HTTP_BASE + node}"
+
+    def pid(self, node):
+        return int((self.data / f"node-{node}/pid").read_text())
 
     def ca(self):
         return self.data / "ca/ca.pem"

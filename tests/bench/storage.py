@@ -1,0 +1,138 @@
+"""Sends records through one node with a backup and storage tiers, and measures the node at several sizes.
+
+At each size, the script waits until the old segments are cold, and prints one line of JSON. It has the times for a
+restart, a query and a proof, and the memory and disk usage. The script needs Linux, wrk and about
+40 GB of disk space for 100 million records. It stops early if the disk would fill up.
+
+Usage: storage.py BINARY [MILLIONS...]
+
+The default sizes are 1, 10 and 100 million records.
+"""
+
+import json
+import random
+import shutil
+import statistics
+import subprocess
+import sys
+import time
+
+from cluster import ROOT, Client, Cluster, resident_mib
+
+TENANT = "bench"
+AGENTS = 10_000
+BATCH = 250
+#: The disk space per record in the cold tier, and for the records that have not reached it yet, in bytes.
+RECORD_BYTES = 340
+RESERVE_BYTES = 6 * 10**9
+SAMPLES = 40
+RESTARTS = 3
+
+
+def action(rng):
+    """Returns a very small action, so that 100 million records fit on a small disk."""
+    sender = {"tenant": TENANT, "agent_id": f"agent-{rng.randrange(AGENTS)}"}
+    return sender | {"kind": "tool_call", "name": "find_crate", "args": {"crate": rng.randrange(10**6)}}
+
+
+def logs(client):
+    """Returns the number of records in each partition."""
+    partitions = json.loads(client.request("GET", "/v1/status"))["partitions"]
+    return {partition["id"]: partition["leaves"] for partition in partitions if partition["id"] != 1}
+
+
+def fill(cluster, client, records, rng):
+    """Sends batches until the logs have `records` records. Returns the rate and the highest memory usage."""
+    bodies = cluster.path / "bodies"
+    batches = [json.dumps({"actions": [action(rng) for _ in range(BATCH)]}) for _ in range(400)]
+    bodies.write_text(
+        "".join(batch.replace("find_crate", 'find_crate", "session": "NONCE', 1) + "\n" for batch in batches)
+    )
+
+    begun = time.monotonic()
+    before = sum(logs(client).values())
+    memory_mib = 0
+    while (stored := sum(logs(client).values())) < records:
+        if shutil.disk_usage(cluster.path).free < RESERVE_BYTES / 4:
+            sys.exit(f"the disk is nearly full after {stored} records")
+        command = ["wrk", "-t1", "-c8", "-d5s", "--timeout=30s", "-s", ROOT / "tests/bench/wrk.lua"]
+        subprocess.run(
+            [*command, f"{cluster.url(1)}/v1/decisions:batch", "--", bodies], check=True, capture_output=True
+        )
+        memory_mib = max(memory_mib, resident_mib(cluster.pid(1)))
+    return {"records": stored, "per_s": round((stored - before) / (time.monotonic() - begun)), "loaded_mib": memory_mib}
+
+
+def wait_until_cold(cluster, client, rng):
+    """Returns the segments in each tier once all closed segments are cold."""
+    while True:
+        # A partition measures the age of its segments by the time of its newest record.
+        client.request("POST", "/v1/decisions:batch", {"actions": [action(rng) for _ in range(20)]})
+        tiers = json.loads(cluster.cli("audit", "storage", "-o", "json"))["tiers"]
+        segments = {tier["tier"]: tier["segments"] for tier in tiers}
+        if segments["hot"] + segments["warm"] == 0:
+            return segments
+        time.sleep(5)
+
+
+def median_ms(client, paths):
+    def elapsed_ms(path):
+        begun = time.monotonic()
+        client.request("GET", path)
+        return 1_000 * (time.monotonic() - begun)
+
+    return round(statistics.median(map(elapsed_ms, paths)), 1)
+
+
+def measure_reads(client, rng):
+    sizes = list(logs(client).items())
+    picks = [rng.choice(sizes) for _ in range(SAMPLES)]
+    old = [f"/v1/audit/receipts/{partition}.1.{rng.randrange(size // 2)}" for partition, size in picks]
+    new = [f"/v1/audit/receipts/{partition}.1.{size - 1 - rng.randrange(10)}" for partition, size in picks]
+    queries = [f"/v1/audit/entries?tenant={TENANT}&agent=agent-{rng.randrange(AGENTS)}&limit=5" for _ in picks]
+    return {
+        "old_proof_ms": median_ms(client, old),
+        "new_proof_ms": median_ms(client, new),
+        "query_ms": median_ms(client, queries),
+    }
+
+
+def gigabytes(path):
+    return round(sum(file.stat().st_size for file in path.rglob("*") if file.is_file()) / 10**9, 2)
+
+
+def main():
+    if len(sys.argv) < 2:
+        sys.exit(__doc__)
+    sizes = [int(float(millions) * 10**6) for millions in sys.argv[2:] or [1, 10, 100]]
+    rng = random.Random(1)
+    with Cluster(sys.argv[1], nodes=1) as cluster:
+        needed = max(sizes) * RECORD_BYTES + RESERVE_BYTES
+        if shutil.disk_usage(cluster.path).free < needed:
+            sys.exit(f"{cluster.path} needs {needed / 10**9:.0f} GB of free space; set TMPDIR to use another disk")
+        backup = cluster.path / "backup"
+        backup.mkdir()
+        settings = [f"backup.url=file://{backup}", "audit.warm_after_s=1", "audit.cold_after_s=2"]
+        options = [f"--set={setting}" for setting in settings]
+
+        for size in sizes:
+            with cluster.started(*options), Client(1, cluster.token()) as client:
+                cluster.cli("tenant", "put", TENANT)
+                result = fill(cluster, client, size, rng)
+                result["segments"] = wait_until_cold(cluster, client, rng)
+
+            restarts = []
+            for restart in range(RESTARTS):
+                begun = time.monotonic()
+                with cluster.started(*options), Client(1, cluster.token()) as client:
+                    client.request("POST", "/v1/decisions", action(rng))
+                    restarts.append(round(time.monotonic() - begun, 2))
+                    if restart == 0:
+                        result["restarted_mib"] = resident_mib(cluster.pid(1))
+                        result |= measure_reads(client, rng)
+            disk = {"node_gb": gigabytes(cluster.data), "backup_gb": gigabytes(backup)}
+            print(json.dumps(result | {"restart_s": restarts} | disk), flush=True)
+
+
+if __name__ == "__main__":
+    main()
