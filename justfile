@@ -23,12 +23,11 @@ docs: commands
     npm ci --silent --ignore-scripts --no-audit --no-fund --prefix node/console
     npm run --silent docs --prefix node/console
 
-# Build the binary and the two test suites for distribution, in target/dist (requires rustup's llvm-tools).
-dist: commands
-    NETHICAL_REQUIRE_CONSOLE=1 deploy/release/optimize
-    # Build each suite on its own, so that its features do not reach the node.
-    cargo build --profile dist --locked --package nethical-chaos
-    cargo build --profile dist --locked --package nethical-sim --features probes
+# Build the artifacts of a release in target/artifacts, without publishing them (see deploy/release/README.md).
+dist *targets='x86_64-unknown-linux-gnu aarch64-unknown-linux-gnu':
+    rm -rf target/binaries
+    for target in {{targets}}; do deploy/release/build "$target"; done
+    deploy/release/package
 
 # Print the line coverage of each crate (needs cargo-llvm-cov).
 coverage:
@@ -43,17 +42,9 @@ fix:
 deny:
     cargo deny check
 
-# Write a CycloneDX software bill of materials to sbom.json (requires syft).
-sbom:
-    syft scan file:Cargo.lock --output cyclonedx-json=sbom.json
-
 # Test the Python and TypeScript SDKs. `just sdk frameworks` also tests the agent framework adapters.
 sdk *args:
     sdk/test {{args}}
-
-# Build a wheel and an npm package with the `nethical` binary in target/packages, without publishing them.
-packages binary='target/dist/nethical':
-    sdk/packages {{binary}}
 
 # Run the fuzz targets (tests/fuzz/README.md): just fuzz 60 shell sql
 fuzz *args:

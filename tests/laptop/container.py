@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-PACKAGES = "systemd,systemd-sysv,dbus,dbus-user-session,libpam-systemd,sudo,python3,procps,curl"
+PACKAGES = "systemd,systemd-sysv,dbus,dbus-user-session,libpam-systemd,sudo,python3,python3-venv,procps,curl"
 #: crun fails on hosts with hybrid cgroups, and the host may not run systemd itself.
 PODMAN = ["podman", "--runtime=runc", "--cgroup-manager=cgroupfs", "--events-backend=none"]
 #: podman's default limits can exceed the hard limits of the host.
@@ -42,13 +42,15 @@ def root_file_system(cache: Path) -> Path:
 
     The system has the host's release, so that it can run binaries that were built on the host.
     """
-    release = platform.freedesktop_os_release()["VERSION_CODENAME"]
+    system = platform.freedesktop_os_release()
+    release = system["VERSION_CODENAME"]
     archive = cache / f"{release}.tar"
     if not archive.exists():
         cache.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=cache) as work:
             root = f"{work}/root"
-            bootstrap = ["debootstrap", "--variant=minbase", f"--include={PACKAGES}", release, root]
+            components = ["--components=main,universe"] if system["ID"] == "ubuntu" else []
+            bootstrap = ["debootstrap", "--variant=minbase", f"--include={PACKAGES}", *components, release, root]
             subprocess.run(bootstrap, check=True, stdout=subprocess.DEVNULL)
             subprocess.run(["tar", "-C", root, "--exclude=*.deb", "-cf", f"{work}/root.tar", "."], check=True)
             os.rename(f"{work}/root.tar", archive)
