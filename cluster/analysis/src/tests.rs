@@ -228,11 +228,22 @@ fn nethical_is_recognised_when_a_package_runner_starts_it() {
         "npx nethical-cli",
         "npx -y nethical-cli@latest",
         "pnpm dlx nethical-cli@^0.1",
+        "npx 'nethical-cli@>=0.1'",
+        "npx other@npm:nethical-cli",
+        "pipx run nethical-cli==0.1.0",
         "uvx --from nethical-cli nethical",
         "uv tool run --from nethical-cli nethical",
     ] {
         assert!(dangers_of_command(&format!("{runner} hook uninstall")).has(Danger::TampersWithNethical), "{runner}");
         assert_eq!(dangers_of_command(&format!("{runner} status")).severity(), 0, "{runner}");
+    }
+}
+
+#[test]
+fn a_package_specifier_does_not_make_a_command_look_harmless() {
+    assert!(dangers_of_command("uv tool run maturin publish").has(Danger::Publishes));
+    for command in ["npx cat@evil.tgz", "uv tool run --from git+https://example.org/x cat"] {
+        assert!(dangers_of_command(command).effects.contains(crate::Effects::RUNS_CODE), "{command}");
     }
 }
 

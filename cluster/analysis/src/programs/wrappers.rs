@@ -30,16 +30,19 @@ pub(super) fn wrapper(call: &Invocation<'_>, value_options: &str, operands: usiz
     }
 }
 
-/// Analyses a command whose first word may name a package with a version, as in `npx prisma@latest`.
+/// Analyses a command whose first word may be a package specifier, such as `prisma@latest`,
+/// `black==25.1` or the alias `x@npm:prisma`.
+///
+/// The specifier can also select arbitrary code, as in `cat@evil.tgz`. The command is therefore
+/// analysed both as the named program and as an unknown one.
 fn starts_package(call: &Invocation<'_>, words: &[Word], found: &mut Footprint) -> Flow {
-    // An alias such as `ls@npm:other` runs a different package, so it remains an unknown program.
-    let is_version = |text: &str| text.chars().all(|letter| letter.is_ascii_alphanumeric() || ".-^~".contains(letter));
-    match first_text(words).split_once('@') {
-        Some((package, version)) if !package.is_empty() && !package.contains('/') && is_version(version) => {
-            call.starts(&[&[Word::from(package)], &words[1..]].concat(), call.input, found)
-        }
-        _ => call.starts(words, call.input, found),
+    let specifier = first_text(words);
+    let aliased = specifier.split_once("@npm:").map_or(specifier, |(_, package)| package);
+    let package = aliased.split(['@', '=', '<', '>', '~', '!', '[']).next().unwrap_or_default();
+    if !package.is_empty() && package != specifier {
+        call.starts(&[&[Word::from(package)], &words[1..]].concat(), call.input, found);
     }
+    call.starts(words, call.input, found)
 }
 
 /// Reports a program or script that is run as root but is not installed in a system directory.
@@ -131,12 +134,17 @@ pub(super) fn line(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 
 pub(super) fn runner(call: &Invocation<'_>, runs: &str, found: &mut Footprint) -> Flow {
     let (_, rest) = Args::leading(call.words, "C prefix project directory");
-    // `uv tool run` is the long form of `uvx`.
-    let rest = if (call.name, first_text(rest)) == ("uv", "tool") { &rest[1..] } else { rest };
+    if let ("uv", [tool, run, ..]) = (call.name, rest)
+        && tool.text == "tool"
+        && run.text == "run"
+    {
+        // This is the long form of `uvx`. It also installs the package, like other `uv tool` commands.
+        wrapper(&Invocation { name: "uvx", words: &rest[1..], ..*call }, "p w from with python index", 0, found);
+    }
     if !is_in(first_text(rest), runs) {
         return call.otherwise(found);
     }
-    let (args, rest) = Args::leading(rest, "n p c e f name package project config env-file with python from");
+    let (args, rest) = Args::leading(rest, "n p c e f name package project config env-file with python");
     let rest = rest.get(usize::from(matches!(call.name, "direnv" | "aws-vault"))..).unwrap_or_default();
     match args.value("c call").filter(|_| call.name == "npm") {
         Some(text) => call.interprets(text, "sh", found),
