@@ -258,8 +258,9 @@ pub trait Disk: Send + Sync {
     /// file is durable only after [`Disk::sync_dir`].
     fn open(&self, path: &str, create: bool) -> BoxFuture<'static, io::Result<Arc<dyn File>>>;
     /// Like [`Disk::open`], for a file that is appended to, synced after every write and rarely
-    /// read. A write to this file may be followed by zeros up to the next multiple of
-    /// [`LOG_BLOCK_BYTES`], which allows the write to bypass the page cache.
+    /// read. A write to this file may also overwrite the following bytes with zeros, up to the next
+    /// multiple of [`LOG_BLOCK_BYTES`], and may extend the file that far. This allows the write to
+    /// bypass the page cache.
     fn open_log(&self, path: &str, create: bool) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
         self.open(path, create)
     }

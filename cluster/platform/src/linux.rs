@@ -33,7 +33,11 @@ pub fn open_direct(path: &Path, block_bytes: u32) -> io::Result<Option<File>> {
     if !is_reported || !alignments.iter().all(|alignment| (1..=block_bytes).contains(alignment)) {
         return Ok(None);
     }
-    Ok(Some(rustix::fs::open(path, OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty())?.into()))
+    match rustix::fs::open(path, OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty()) {
+        // A stacked file system may report the alignment of the one below it, and still refuse.
+        Err(rustix::io::Errno::INVAL) => Ok(None),
+        opened => Ok(Some(opened?.into())),
+    }
 }
 
 /// Asks the kernel to read a whole file into the page cache. Does nothing on macOS.

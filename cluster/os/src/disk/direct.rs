@@ -145,12 +145,20 @@ impl File for DirectFile {
 
 #[cfg(test)]
 mod tests {
-    use nethical_env::Disk;
+    use std::path::Path;
+    use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;
-    use crate::disk::RealDisk;
 
     const FILE_BYTES: usize = 80 * LOG_BLOCK_BYTES;
+
+    /// Opens a [`DirectFile`]. Without direct I/O, its writes use the page cache, but are still padded.
+    fn open(path: &Path) -> Arc<dyn File> {
+        let cached = RealFile::open(path, true, None).unwrap();
+        let direct = nethical_platform::open_direct(path, LOG_BLOCK_BYTES as u32).unwrap();
+        let direct = direct.unwrap_or_else(|| cached.file.try_clone().unwrap());
+        Arc::new(DirectFile::new(cached, direct))
+    }
 
     /// Appends pieces that end before, at and after block boundaries. After each one, the test reads
     /// the whole file, which also puts the blocks of the next piece into the page cache.
@@ -167,18 +175,46 @@ mod tests {
     #[tokio::test]
     async fn appends_preserve_earlier_bytes_after_reopening_and_recycling() {
         let directory = tempfile::tempdir().unwrap();
-        let disk = RealDisk::new(directory.path()).unwrap();
+        let path = directory.path().join("log");
         let mut written = Vec::new();
-        let file = disk.open_log("log", true).await.unwrap();
+        let file = open(&path);
         file.fill_with_zeros(FILE_BYTES as u64).await.unwrap();
         append_and_check(&*file, &mut written).await;
 
         // Recovery discards a torn tail, and continues in the middle of a block.
-        let file = disk.open_log("log", false).await.unwrap();
+        let file = open(&path);
         written.truncate(written.len() - 5_000);
         append_and_check(&*file, &mut written).await;
 
         written.clear();
         append_and_check(&*file, &mut written).await;
+    }
+
+    #[tokio::test]
+    async fn a_concurrent_reader_does_not_leave_stale_pages_in_the_cache() {
+        const PIECE_BYTES: usize = 1_000;
+        const PIECES: usize = 300;
+        let directory = tempfile::tempdir().unwrap();
+        let file = open(&directory.path().join("log"));
+        file.fill_with_zeros(FILE_BYTES as u64).await.unwrap();
+        let written = AtomicUsize::new(0);
+
+        let write = async {
+            for at in (0..PIECES).map(|piece| piece * PIECE_BYTES) {
+                file.write_at(at as u64, vec![1; PIECE_BYTES].into()).await.unwrap();
+                written.store(at + PIECE_BYTES, Ordering::SeqCst);
+            }
+        };
+        let read = async {
+            let mut end = 0;
+            while end < PIECES * PIECE_BYTES {
+                end = written.load(Ordering::SeqCst);
+                // The read extends into the blocks that are being written.
+                let from = end.saturating_sub(2 * LOG_BLOCK_BYTES);
+                let found = file.read_at(from as u64, 4 * LOG_BLOCK_BYTES).await.unwrap();
+                assert!(found[..end - from].iter().all(|byte| *byte == 1), "before byte {end}");
+            }
+        };
+        tokio::join!(write, read);
     }
 }
