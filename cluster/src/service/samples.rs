@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::control::{HoldScope, HoldSpec, TenantSpec};
-use nethical_protocol::decision::{ActionOutcome, Decision, ItemAnswer};
+use nethical_protocol::decision::{ActionOutcome, Decision, ItemAnswer, Verdict};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
 use nethical_protocol::message as client;
@@ -20,6 +20,8 @@ use crate::runtime::spans::TraceParentV1;
 
 /// The samples as release 0.1 encoded them. Each line has a type's name and its bytes in hexadecimal.
 const GOLDEN: &str = include_str!("../../../tests/compatibility/0.1/messages.txt");
+/// The numbers by which release 0.1 identifies kinds of messages and enum variants, one per line.
+const NUMBERS: &str = include_str!("../../../tests/compatibility/0.1/numbers.txt");
 
 /// An encoded message.
 pub(super) struct Sample {
@@ -57,11 +59,20 @@ fn action() -> Action {
         context_json: "{}".into(),
         cost: vec![Cost::charged("tokens", 5)],
         explain: false,
-        approval: String::new(),
+        approval: "2.1.7".into(),
         is_critical: false,
         wants_receipt: false,
-        owner: String::new(),
+        owner: "ann".into(),
     }
+}
+
+/// Returns one action for each flag, so that the golden test notices if two flags swap places.
+fn actions() -> Vec<Action> {
+    vec![
+        Action { explain: true, ..action() },
+        Action { is_critical: true, ..action() },
+        Action { wants_receipt: true, ..action() },
+    ]
 }
 
 /// Returns a valid message of each type that clients or Raft use, and of some other RPCs.
@@ -83,7 +94,7 @@ fn client_samples() -> Vec<Sample> {
     let leaders = vec![(GroupId(2), "n1:9000".into())];
     let trace = Some(TraceParentV1 { trace_id: [1; 16], span_id: [2; 8] });
     vec![
-        sample!(client::DecideV1, client::DecideV1 { deadline_ms: 9, actions: vec![action(), action()] }),
+        sample!(client::DecideV1, client::DecideV1 { deadline_ms: 9, actions: actions() }),
         sample!(client::DecidedV1, client::DecidedV1 { answers: answers.to_vec(), leaders }),
         sample!(client::ProblemV1, client::ProblemV1 { problem }),
         sample!(client::SettleV1, settle),
@@ -132,11 +143,42 @@ fn control_samples() -> Vec<Sample> {
 
 #[test]
 fn messages_from_release_0_1_decode_to_the_same_values() {
-    let samples = all();
-    for (name, bytes) in GOLDEN.lines().filter_map(|line| line.split_once(' ')).filter(|(name, _)| *name != "#") {
-        let sample = samples.iter().find(|sample| sample.name == name).expect(name);
+    let mut changed = String::new();
+    for Sample { name, bytes, reencode } in all() {
+        let current = hex::encode(bytes);
+        let golden = GOLDEN.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         // The bytes themselves may differ, because a CBOR type can gain optional fields.
-        let reencoded = (sample.reencode)(&hex::decode(bytes).expect(name));
-        assert_eq!(reencoded.map(hex::encode), Some(hex::encode(&sample.bytes)), "{name}");
+        let reencoded = golden.and_then(|golden| reencode(&hex::decode(golden).ok()?)).map(hex::encode);
+        if reencoded.as_ref() != Some(&current) {
+            changed += &format!("{name} {current}\n");
+        }
+    }
+    assert!(changed.is_empty(), "these messages are now encoded differently:\n{changed}");
+}
+
+#[test]
+fn message_kinds_and_enum_variants_keep_their_numbers() {
+    let kinds = [
+        ("decide", client::KIND_DECIDE),
+        ("decided", client::KIND_DECIDED),
+        ("problem", client::KIND_PROBLEM),
+        ("settle", client::KIND_SETTLE),
+        ("settled", client::KIND_SETTLED),
+        ("identify", client::KIND_IDENTIFY),
+        ("identified", client::KIND_IDENTIFIED),
+        ("append", codec::KIND_APPEND),
+        ("vote", codec::KIND_VOTE),
+        ("pre-vote", codec::KIND_PRE_VOTE),
+        ("transfer", codec::KIND_TRANSFER),
+        ("snapshot", codec::KIND_SNAPSHOT),
+    ];
+    let mut current = Vec::from(kinds.map(|(name, number)| format!("message {name} {number}")));
+    current.extend(Code::ALL.iter().map(|code| format!("error {} {}", code.as_str(), *code as u16)));
+    current.extend(ActionKind::ALL.map(|kind| format!("action {} {}", kind.as_str(), kind as u16)));
+    current.extend(Verdict::ALL.map(|verdict| format!("verdict {} {}", verdict.as_str(), verdict as u16)));
+
+    assert!(NUMBERS.contains("\nverdict allow 0\n"));
+    for line in NUMBERS.lines().filter(|line| !line.starts_with('#')) {
+        assert!(current.iter().any(|number| number == line), "`{line}` has changed; add new variants at the end");
     }
 }

@@ -1,4 +1,4 @@
-//! Checks that the stable routes of every release still work for clients of that release.
+//! Checks that the stable routes and commands of every release still work for users of that release.
 //! `docs/reference/compatibility.md` lists the changes that are allowed.
 //!
 //! Each request and response is flattened into a table of fields, so that components may be renamed
@@ -13,12 +13,18 @@ use crate::server::http::{openapi, routes};
 /// The OpenAPI documents of earlier releases, compressed with gzip.
 const RELEASES: [&[u8]; 1] = [include_bytes!("../../../tests/compatibility/0.1/openapi.json.gz")];
 
-/// The values that a field can have, merged over all variants of the enclosing types.
+/// The stable commands of release 0.1. Each line has a command and its options.
+const COMMANDS: &str = include_str!("../../../tests/compatibility/0.1/commands.txt");
+
+/// The values that a field can have. The variants of an enclosing type are merged unless they have tags.
 #[derive(Default)]
 struct Field {
     parent: String,
     is_required: bool,
+    /// The permitted types. If it is empty, all types are permitted.
     types: BTreeSet<String>,
+    /// The default value, and the constraints other than bounds.
+    rules: BTreeSet<String>,
     /// The permitted values. If it is empty, all values of `types` are permitted.
     values: BTreeSet<String>,
     /// Upper bounds, by keyword. Lower bounds are negated.
@@ -46,6 +52,9 @@ fn flatten(document: &Value, schema: &Value, path: &str, fields: &mut Fields) ->
     let types = items(&schema["type"]).chain([&schema["type"]]);
     field.types.extend(types.filter_map(Value::as_str).map(str::to_owned));
     field.values.extend(items(&schema["enum"]).map(Value::to_string));
+    for keyword in ["default", "pattern", "format", "propertyNames"] {
+        field.rules.extend(schema.get(keyword).map(|rule| format!("{keyword} {rule}")));
+    }
     for keyword in ["maximum", "maxLength", "maxItems", "minimum", "minLength", "minItems"] {
         let sign = if keyword.starts_with("max") { 1.0 } else { -1.0 };
         field.bounds.extend(schema[keyword].as_f64().map(|bound| (keyword, sign * bound)));
@@ -59,11 +68,25 @@ fn flatten(document: &Value, schema: &Value, path: &str, fields: &mut Fields) ->
 
     let mut required: BTreeSet<String> = items(&schema["required"]).filter_map(Value::as_str).map(Into::into).collect();
     required.extend(items(&schema["allOf"]).flat_map(|part| flatten(document, part, path, fields)));
-    let variants = items(&schema["oneOf"]).chain(items(&schema["anyOf"]));
-    let of_variants = variants.map(|variant| (variant["type"] == "null", flatten(document, variant, path, fields)));
+    let mut untagged = Vec::new();
+    for variant in items(&schema["oneOf"]).chain(items(&schema["anyOf"])) {
+        match tag(variant) {
+            Some(tag) => _ = add(document, variant, path, &tag, fields),
+            None => untagged.push(variant),
+        }
+    }
+    let of_variants =
+        untagged.into_iter().map(|variant| (variant["type"] == "null", flatten(document, variant, path, fields)));
     let of_objects = of_variants.filter_map(|(is_null, names)| (!is_null).then_some(names));
     required.extend(of_objects.reduce(|some, others| &some & &others).unwrap_or_default());
     required
+}
+
+/// Returns the property and the value that identify a variant, such as `(scope = "agent")`.
+fn tag(variant: &Value) -> Option<String> {
+    let mut properties = items(&variant["allOf"]).chain([variant]).flat_map(|part| members(&part["properties"]));
+    let (name, schema) = properties.find(|(_, schema)| items(&schema["enum"]).count() == 1)?;
+    Some(format!("({name} = {})", schema["enum"][0]))
 }
 
 /// Flattens `schema` into the field at `parent` followed by `step`, and returns that field.
@@ -102,10 +125,21 @@ fn responses(document: &Value, operation: &Value) -> Fields {
     fields
 }
 
-fn accepts_less(old: &Field, new: &Field) -> bool {
-    let has_fewer_values = !new.values.is_empty() && (old.values.is_empty() || !old.values.is_subset(&new.values));
+/// Returns `true` if `outer` permits everything that `inner` permits. An empty set permits everything.
+fn includes(outer: &BTreeSet<String>, inner: &BTreeSet<String>) -> bool {
+    outer.is_empty() || !inner.is_empty() && inner.is_subset(outer)
+}
+
+fn accepts_the_same(old: &Field, new: &Field) -> bool {
     let has_tighter_bound = new.bounds.iter().any(|(name, bound)| old.bounds.get(name).is_none_or(|old| bound < old));
-    !old.types.is_subset(&new.types) || has_fewer_values || has_tighter_bound
+    includes(&new.types, &old.types)
+        && includes(&new.values, &old.values)
+        && new.rules == old.rules
+        && !has_tighter_bound
+}
+
+fn returns_the_same(old: &Field, new: &Field) -> bool {
+    includes(&old.types, &new.types) && includes(&new.values, &old.values) && new.is_required >= old.is_required
 }
 
 /// Returns the changes from `old` to `new` that could break a client of a stable route.
@@ -123,8 +157,8 @@ fn breaking_changes(old: &Value, new: &Value) -> Vec<String> {
             let sent = request(old, before);
             let accepted = request(new, after);
             for (name, field) in &sent {
-                if accepted.get(name).is_none_or(|now| accepts_less(field, now)) {
-                    report(name, "was removed or accepts fewer values");
+                if !accepted.get(name).is_some_and(|now| accepts_the_same(field, now)) {
+                    report(name, "was removed, accepts fewer values or has another default");
                 }
             }
             for (name, field) in accepted.iter().filter(|(_, field)| field.is_required) {
@@ -135,9 +169,8 @@ fn breaking_changes(old: &Value, new: &Value) -> Vec<String> {
 
             let returned = responses(new, after);
             for (name, field) in responses(old, before) {
-                let is_kept = |now: &Field| now.types.is_subset(&field.types) && now.is_required >= field.is_required;
-                if !returned.get(&name).is_some_and(is_kept) {
-                    report(&name, "was removed, has become optional or has another type");
+                if !returned.get(&name).is_some_and(|now| returns_the_same(&field, now)) {
+                    report(&name, "was removed, has become optional, has another type or has lost a value");
                 }
             }
         }
@@ -160,6 +193,21 @@ fn the_stable_routes_of_earlier_releases_are_compatible() {
 }
 
 #[test]
+fn the_stable_commands_of_release_0_1_keep_their_options() {
+    let mut whole = crate::command_line();
+    whole.build();
+    assert!(COMMANDS.contains("\nhold lift "));
+    for line in COMMANDS.lines().filter(|line| !line.starts_with('#')) {
+        let (options, names): (Vec<&str>, Vec<&str>) = line.split(' ').partition(|word| word.starts_with("--"));
+        let command = names.iter().fold(&whole, |parent, name| parent.find_subcommand(name).expect(line));
+        for option in options {
+            let exists = command.get_arguments().any(|argument| argument.get_long() == Some(&option[2..]));
+            assert!(exists, "`nethical {}` has lost {option}", names.join(" "));
+        }
+    }
+}
+
+#[test]
 fn only_changes_that_can_break_a_client_are_reported() {
     let object = json!({
         "type": "object",
@@ -172,7 +220,9 @@ fn only_changes_that_can_break_a_client_are_reported() {
         "requestBody": { "content": content("in") },
         "responses": { "200": { "content": content("out") } },
     });
-    let old = json!({ "paths": { "/a": { "put": operation } }, "in": object, "out": object });
+    let mut old = json!({ "paths": { "/a": { "put": operation } }, "in": object, "out": object });
+    let variant = |tag: &str| json!({ "type": "object", "properties": { "tag": { "enum": [tag] }, "any": {} } });
+    old["in"]["properties"]["choice"] = json!({ "oneOf": [variant("a"), variant("b")] });
     let nested = json!({ "type": "object", "required": ["x"], "properties": { "x": { "type": "string" } } });
 
     for (parent, name, value, is_breaking) in [
@@ -188,7 +238,13 @@ fn only_changes_that_can_break_a_client_are_reported() {
         ("/in/properties/id", "maxLength", json!(9), false),
         ("/in/properties/kind", "enum", json!(["a"]), true),
         ("/in/properties/kind", "enum", json!(["a", "b", "c"]), false),
-        ("", "in", json!({ "oneOf": [object, nested] }), false),
+        ("/in/properties/kind", "default", json!("b"), true),
+        ("/in/properties/choice/oneOf/0", "required", json!(["any"]), true),
+        ("/in/properties/choice/oneOf/0/properties/any", "type", json!("string"), true),
+        ("/in/properties/choice", "oneOf", json!([variant("a")]), true),
+        ("/in/properties/choice", "oneOf", json!([variant("c"), variant("b"), variant("a")]), false),
+        ("", "in", json!({ "oneOf": [old["in"], nested] }), false),
+        ("/out/properties/kind", "enum", json!(["a", "c"]), true),
         ("/out", "required", json!([]), true),
         ("/out", "required", json!(["id", "kind"]), false),
         ("/out/properties", "kind", Value::Null, true),
