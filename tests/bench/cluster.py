@@ -35,9 +35,9 @@ def running(command, log, **options):
 
 
 def resident_mib(pid):
-    """Returns the resident memory of a process. It needs Linux."""
-    pages = int(pathlib.Path(f"/proc/{pid}/statm").read_text().split()[1])
-    return pages * os.sysconf("SC_PAGE_SIZE") // 2**20
+    """Returns the current and the highest resident memory of a process. It needs Linux."""
+    status = pathlib.Path(f"/proc/{pid}/status").read_text()
+    return [int(status.split(f"{name}:")[1].split()[0]) // 1_024 for name in ("VmRSS", "VmHWM")]
 
 
 class Cluster:

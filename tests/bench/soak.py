@@ -46,6 +46,8 @@ class Node:
         self.region = settings["node"]["region"]
         self.address = settings["listen"]["http"].split(":")
         self.idle = []
+        #: The start and the end of each attempt that did not succeed.
+        self.failures = []
 
     async def request(self, method, path, token, body):
         """Returns the status and the body of the response."""
@@ -63,7 +65,7 @@ class Node:
 
     def memory_mib(self):
         for process in pathlib.Path("/proc").glob("[0-9]*"):
-            with contextlib.suppress(OSError):
+            with contextlib.suppress(OSError, IndexError):
                 if bytes(self.config) in (process / "cmdline").read_bytes():
                     return resident_mib(process.name)
         return None
@@ -75,11 +77,13 @@ async def call(nodes, method, path, token, body, expected=b"", count=0):
     deadline = time.monotonic() + DEADLINE_S
     while time.monotonic() < deadline:
         for node in nodes:
+            begun = time.time()
             with contextlib.suppress(OSError, EOFError):
                 async with asyncio.timeout(ATTEMPT_S):
                     status, text = await node.request(method, path, token, body)
                 if status < 300 and text.count(expected) >= count:
                     return text
+            node.failures.append((begun, time.time()))
         await asyncio.sleep(0.2)
     return None
 
@@ -110,7 +114,7 @@ def request_id(rng):
 
 
 async def send_load(nodes, agents, gateway_key, phase, seconds):
-    """Returns the due time, the region and the latency of each request, in seconds. The latency of a failure is None."""
+    """Returns the due time, the region and the latency of each request, in seconds. A failure has no latency."""
     rate, batch = PHASES[phase]
     rng = random.Random(1)
     path, _ = small_action(rng)
@@ -139,7 +143,7 @@ async def send_load(nodes, agents, gateway_key, phase, seconds):
 
 
 async def drive(directory, chaos, log, seconds):
-    """Returns the results of each phase, and the memory of each node by minute."""
+    """Returns the results of each phase, the current and highest memory of each node by minute, and failed attempts."""
     while "nodes are ready" not in log.read_text():
         assert chaos.poll() is None, log.read_text()
         await asyncio.sleep(0.2)
@@ -162,15 +166,20 @@ async def drive(directory, chaos, log, seconds):
     sampler = asyncio.create_task(sample_memory())
     results = {phase: await send_load(nodes, agents, gateway_key, phase, seconds[phase]) for phase in PHASES}
     sampler.cancel()
-    return results, memory
+    memory.append([node.memory_mib() for node in nodes])
+    return results, memory, [failure for node in nodes for failure in node.failures]
+
+
+def is_steady(begun, ended, steps):
+    """Returns true if the period does not overlap a fault or its recovery."""
+    return not any(step["from_ms"] <= 1_000 * ended and 1_000 * begun <= step["until_ms"] for step in steps)
 
 
 def summarize(results, steps):
     """Returns the number of failed requests, and each region's latency outside the faults."""
-    faults = [(step["from_ms"] / 1_000, step["until_ms"] / 1_000) for step in steps]
     steady = collections.defaultdict(list)
     for due, region, latency in results:
-        if latency and not any(start <= due + latency and due <= end for start, end in faults):
+        if latency and is_steady(due, due + latency, steps):
             steady[region].append(latency)
 
     def percentiles(latencies):
@@ -198,19 +207,25 @@ def main():
         directory = pathlib.Path(directory)
         os.environ["TMPDIR"] = str(directory)
         command = [pathlib.Path(binary).resolve().with_name("nethical-chaos"), "run", "--plan", plan]
+        command += ["--binary", binary]
         command += ["--minutes", str(minutes), "--report", directory / "report"]
         with running(command, directory / "log") as chaos:
-            results, memory = asyncio.run(drive(directory, chaos, directory / "log", seconds))
+            results, memory, attempts = asyncio.run(drive(directory, chaos, directory / "log", seconds))
             chaos.wait()
         print((directory / "log").read_text(), file=sys.stderr)
         report = json.loads((directory / "report.json").read_text())
 
     phases = {phase: summarize(results[phase], report["steps"]) for phase in PHASES}
-    print(json.dumps({"chaos": report["verdict"], "faults": len(report["steps"]), **phases, "memory_mib": memory}))
+    retries = {"all": len(attempts), "outside_faults": sum(is_steady(*times, report["steps"]) for times in attempts)}
+    faults = {"verdict": report["verdict"], "count": len(report["steps"])}
+    print(json.dumps({"faults": faults, **phases, "retries": retries, "memory_mib": memory}))
+
     p95_ms = max(region["p95"] for phase in phases.values() for region in phase["latency_ms"].values())
-    memory_mib = max(mib or 0 for sample in memory for mib in sample)
+    # This fails if a node has no sample. A sample is missing while its node is down.
+    peak_mib = max(max(sample[1] for sample in samples if sample) for samples in zip(*memory))
     has_failures = any(phase["failed"] for phase in phases.values())
-    sys.exit(int(chaos.returncode != 0 or has_failures or p95_ms >= P95_MS_MAX or memory_mib >= MEMORY_MIB_MAX))
+    has_failures |= retries["outside_faults"] * 1_000 > sum(phase["requests"] for phase in phases.values())
+    sys.exit(int(chaos.returncode != 0 or has_failures or p95_ms >= P95_MS_MAX or peak_mib >= MEMORY_MIB_MAX))
 
 
 if __name__ == "__main__":

@@ -4,6 +4,8 @@ At each size, the script waits until the old segments are cold, and prints one l
 restart, a query and a proof, and the memory and disk usage. The script needs Linux, wrk and about
 40 GB of disk space for 100 million records. It stops early if the disk would fill up.
 
+The restarts are graceful, the page cache is not dropped, and the object store is a local directory.
+
 Usage: storage.py BINARY [MILLIONS...]
 
 The default sizes are 1, 10 and 100 million records.
@@ -25,6 +27,8 @@ BATCH = 250
 #: The disk space per record in the cold tier, and for the records that have not reached it yet, in bytes.
 RECORD_BYTES = 340
 RESERVE_BYTES = 6 * 10**9
+#: The time limit for moving all segments to the cold tier after the load has ended, in seconds.
+TIERING_S = 1_800
 SAMPLES = 40
 RESTARTS = 3
 
@@ -51,20 +55,20 @@ def fill(cluster, client, records, rng):
 
     begun = time.monotonic()
     before = sum(logs(client).values())
-    memory_mib = 0
     while (stored := sum(logs(client).values())) < records:
         if shutil.disk_usage(cluster.path).free < RESERVE_BYTES / 4:
             sys.exit(f"the disk is nearly full after {stored} records")
         command = ["wrk", "-t1", "-c8", "-d5s", "--timeout=30s", "-s", ROOT / "tests/bench/wrk.lua"]
-        subprocess.run(
-            [*command, f"{cluster.url(1)}/v1/decisions:batch", "--", bodies], check=True, capture_output=True
-        )
-        memory_mib = max(memory_mib, resident_mib(cluster.pid(1)))
-    return {"records": stored, "per_s": round((stored - before) / (time.monotonic() - begun)), "loaded_mib": memory_mib}
+        output = subprocess.check_output([*command, f"{cluster.url(1)}/v1/decisions:batch", "--", bodies], text=True)
+        if "failed=0 " not in output:
+            sys.exit(f"requests failed after {stored} records:\n{output}")
+    _, peak_mib = resident_mib(cluster.pid(1))
+    return {"records": stored, "per_s": round((stored - before) / (time.monotonic() - begun)), "peak_mib": peak_mib}
 
 
 def wait_until_cold(cluster, client, rng):
     """Returns the segments in each tier once all closed segments are cold."""
+    deadline = time.monotonic() + TIERING_S
     while True:
         # A partition measures the age of its segments by the time of its newest record.
         client.request("POST", "/v1/decisions:batch", {"actions": [action(rng) for _ in range(20)]})
@@ -72,14 +76,18 @@ def wait_until_cold(cluster, client, rng):
         segments = {tier["tier"]: tier["segments"] for tier in tiers}
         if segments["hot"] + segments["warm"] == 0:
             return segments
+        if time.monotonic() > deadline:
+            sys.exit(f"the segments did not become cold: {segments}")
         time.sleep(5)
 
 
 def median_ms(client, paths):
     def elapsed_ms(path):
         begun = time.monotonic()
-        client.request("GET", path)
-        return 1_000 * (time.monotonic() - begun)
+        response = client.request("GET", path)
+        elapsed_s = time.monotonic() - begun
+        assert b'"leaf' in response, f"{path} returned no record"
+        return 1_000 * elapsed_s
 
     return round(statistics.median(map(elapsed_ms, paths)), 1)
 
@@ -93,7 +101,8 @@ def measure_reads(client, rng):
     return {
         "old_proof_ms": median_ms(client, old),
         "new_proof_ms": median_ms(client, new),
-        "query_ms": median_ms(client, queries),
+        "old_query_ms": median_ms(client, [f"{query}&order=asc" for query in queries]),
+        "new_query_ms": median_ms(client, queries),
     }
 
 
@@ -128,7 +137,7 @@ def main():
                     client.request("POST", "/v1/decisions", action(rng))
                     restarts.append(round(time.monotonic() - begun, 2))
                     if restart == 0:
-                        result["restarted_mib"] = resident_mib(cluster.pid(1))
+                        result["restarted_mib"], _ = resident_mib(cluster.pid(1))
                         result |= measure_reads(client, rng)
             disk = {"node_gb": gigabytes(cluster.data), "backup_gb": gigabytes(backup)}
             print(json.dumps(result | {"restart_s": restarts} | disk), flush=True)
