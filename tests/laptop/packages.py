@@ -85,7 +85,8 @@ def install_and_decide(box: Container, method: str) -> None:
     report(method, begun)
 
     assert "/assets/" in box.succeed(method, "curl --silent --fail --location --compressed http://127.0.0.1:8001/")
-    box.succeed(method, f"{path} {program} chaos --version && {program} sim --version")
+    for suite in ("chaos", "sim"):
+        assert box.succeed(method, f"{path} {program} {suite} --version").startswith(f"nethical-{suite} ")
     box.succeed(method, "kill $(cat dev.pid)")
     wait_until(f"{method} has stopped its nodes", lambda: box.run("root", f"pgrep -u {method} nethical").code == 1)
 
@@ -139,7 +140,7 @@ def run_image(artifacts: Path) -> None:
         wait_until("the image blocks an action", lambda: b'"block"' in subprocess.check_output(decide))
         report("image", begun)
         assert subprocess.check_output([*nethical, "id", "-u"]) == b"10001\n"
-        subprocess.run([*nethical, "nethical-operator", "--help"], check=True, stdout=subprocess.DEVNULL)
+        assert b"nethical-operator" in subprocess.check_output([*nethical, "nethical-operator", "--help"])
     finally:
         subprocess.run([*PODMAN, "rm", "--force", "--volumes", "--time=5", name], capture_output=True)
         subprocess.run([*PODMAN, "rmi", image], capture_output=True)

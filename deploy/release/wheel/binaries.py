@@ -10,7 +10,7 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 PLATFORMS = {
     "x86_64-unknown-linux-gnu": "manylinux_2_28_x86_64",
     "aarch64-unknown-linux-gnu": "manylinux_2_28_aarch64",
-    "x86_64-apple-darwin": "macosx_10_12_x86_64",
+    "x86_64-apple-darwin": "macosx_11_0_x86_64",
     "aarch64-apple-darwin": "macosx_11_0_arm64",
 }
 

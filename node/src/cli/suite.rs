@@ -33,7 +33,7 @@ pub fn run(program: &str, args: SuiteArgs, format: Format) -> anyhow::Result<()>
     let error = Command::new(&path).args(args.arguments).exec();
     if error.kind() == ErrorKind::NotFound {
         let why =
-            format!("{} is not installed; copy it from the release, or build it with `just dist`", path.display());
+            format!("{} is not installed; copy it from a release (see docs/operations/deployment.md)", path.display());
         return Err(stop(Exit::Failed, why));
     }
     Err(error).with_context(|| format!("starting {}", path.display()))
