@@ -9,6 +9,7 @@ exclude downloads.
 
 from __future__ import annotations
 
+import gzip
 import json
 import os
 import platform
@@ -132,7 +133,9 @@ def run_image(artifacts: Path) -> None:
     nethical = [*PODMAN, "exec", f"--env=NETHICAL_TOKEN={token}", f"--env=NETHICAL_ENDPOINT=http://{host}:8000", name]
 
     begun = time.monotonic()
-    image = subprocess.check_output([*PODMAN, "load", "--quiet", "--input", archive], text=True).split()[-1]
+    # podman 4.3 fails to load a compressed archive.
+    image = subprocess.check_output([*PODMAN, "load", "--quiet"], input=gzip.decompress(archive.read_bytes()))
+    image = image.decode().split()[-1]
     try:
         subprocess.run([*PODMAN, "run", *options, image], check=True, stdout=subprocess.DEVNULL)
         create = [*nethical, "nethical", "tenant", "put", "shop"]
