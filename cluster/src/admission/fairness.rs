@@ -32,7 +32,7 @@ impl LoadReportRequestV1 {
 }
 
 /// Detects and throttles tenants that overload the cluster, until the node stops. A throttled
-/// tenant is limited to `percent` percent of its throughput. `busy` returns the cumulative busy
+/// tenant keeps at least `percent` percent of its throughput. `busy` returns the cumulative busy
 /// time of the node's threads, averaged over the threads. Once per round, `record_scheduling_delay`
 /// receives the time that this task waited for a thread after its timer had expired.
 pub async fn judge(
@@ -56,7 +56,7 @@ pub async fn judge(
         let is_saturated = worked.saturating_sub(before) * 100 >= (now - since) * SATURATED_PERCENT;
         let load_reports =
             if floods.measure(since, now, is_saturated) { load_reports(&admission).await } else { Vec::new() };
-        let judged = floods.judge(&load_reports, percent, clock.now());
+        let judged = floods.judge(&load_reports, percent);
         report(&slowed, &judged);
         since = now;
         slowed = judged;

@@ -3,8 +3,8 @@
 //!
 //! Queues give each tenant a fair share, but CPUs and disks do not, so one tenant can still slow
 //! down the others. A tenant is *flooding* if it keeps many actions in flight while a node is
-//! saturated. A *neighbour* is any other tenant that sends requests at the same time, to any
-//! listener. A flooding tenant that has no neighbours is not throttled.
+//! saturated, unless its latency is known to be normal. A *neighbour* is any other tenant that sends
+//! requests at the same time, to any listener. A flooding tenant that has no neighbours is not throttled.
 //!
 //! Load is measured in *weight*, where one small action has a weight of 1 (see [`weight`]).
 
@@ -60,8 +60,6 @@ message! {
         pub tenant: String,
         /// The throughput that the tenant reached before it was throttled, in weight per second.
         pub rate: u32,
-        /// How long the tenant has been throttled, in milliseconds.
-        pub slowed_ms: u32,
     }
 }
 
@@ -91,11 +89,18 @@ impl Floods {
     }
 
     /// Records that actions passed to [`Floods::open`] have been answered. `weight` is their total
-    /// weight, and `decided` is the weight of the actions that received a decision. Only `decided`
-    /// counts towards the tenant's throughput, because refusing a request takes little work.
-    pub fn close(&self, tenant: &str, weight: u64, decided: u64, now: Duration) {
+    /// weight.
+    pub fn close(&self, tenant: &str, weight: u64, now: Duration) {
         if let Some(load) = self.0.lock().loads.get_mut(tenant) {
-            load.close(weight, decided, now);
+            load.close(weight, now);
+        }
+    }
+
+    /// Records that actions with a total weight of `weight` were decided, `latency` after they left the
+    /// tenant's queue. Leave out refused actions, because refusing one takes little work.
+    pub fn record_decided(&self, tenant: &str, weight: u64, latency: Duration) {
+        if let Some(load) = self.0.lock().loads.get_mut(tenant) {
+            load.record_decided(weight, latency);
         }
     }
 
@@ -135,7 +140,7 @@ impl Floods {
     /// Returns this node's load report.
     pub fn load_report(&self, now: Duration) -> LoadReportV1 {
         let watched = self.0.lock();
-        let floods = watched.loads.iter().filter_map(|(name, load)| load.flood(name, now)).take(NAMES_MAX).collect();
+        let floods = watched.loads.iter().filter_map(|(name, load)| load.flood(name)).take(NAMES_MAX).collect();
         let modest = watched.loads.iter().filter(|(_, load)| load.is_modest(now));
         let modest = modest.take(NAMES_MAX).map(|(name, _)| name.to_string()).collect();
         let heaviest = watched.loads.values().map(Load::pressure).max().unwrap_or(0);
@@ -143,22 +148,18 @@ impl Floods {
     }
 
     /// Decides which tenants to throttle, based on the load reports of all nodes for the last
-    /// round. A flooding tenant is throttled to `percent` percent of its previous throughput.
+    /// round. A flooding tenant keeps at least `percent` percent of its previous throughput.
     /// Returns the throttled tenants with their rates, in weight per second.
-    pub fn judge(&self, load_reports: &[LoadReportV1], percent: u64, now: Duration) -> BTreeMap<Arc<str>, u64> {
+    pub fn judge(&self, load_reports: &[LoadReportV1], percent: u64) -> BTreeMap<Arc<str>, u64> {
         let floods = || load_reports.iter().flat_map(|load_report| &load_report.floods);
-        let flood = |tenant: &str| floods().filter(|flood| flood.tenant == tenant).max_by_key(|flood| flood.slowed_ms);
+        let flood = |tenant: &str| floods().filter(|flood| flood.tenant == tenant).max_by_key(|flood| flood.rate);
         let modest = load_reports.iter().flat_map(|load_report| &load_report.modest);
         let neighbours: Vec<&String> = modest.filter(|name| flood(name).is_none()).collect();
         let is_saturated = load_reports.iter().any(|load_report| load_report.is_saturated);
         let heaviest = load_reports.iter().map(|load_report| load_report.heaviest).max().unwrap_or(0);
         let judged = |(tenant, load): (&Arc<str>, &mut Load)| {
             let has_neighbours = neighbours.iter().any(|name| ***name != **tenant);
-            load.judge(
-                load::ClusterLoad { is_saturated, flood: flood(tenant), has_neighbours, heaviest },
-                percent,
-                now,
-            );
+            load.judge(load::ClusterLoad { is_saturated, flood: flood(tenant), has_neighbours, heaviest }, percent);
             Some((tenant.clone(), load.rate()?))
         };
         let mut watched = self.0.lock();

@@ -1,16 +1,15 @@
-//! Measures one tenant's load on a node's listeners and distinguishes a flood from normal traffic.
+//! Measures one tenant's load on a node's listeners, and sets the rate to which a flood is throttled.
 //!
-//! A tenant is *heavy* in a measurement round if it keeps many actions in flight. A *surge* is a
-//! series of rounds in which the tenant is heavy and the cluster is saturated. A surge that lasts
-//! long enough is a *flood*. The tenant's *baseline rate* is its average throughput outside surges.
+//! A tenant is *heavy* in a round if it keeps many actions in flight. It *congests* the cluster if a
+//! node is saturated, and its own actions take much longer than their *base latency*. The actions of
+//! other tenants use the same CPUs and disks, so they are delayed too. A *surge* is a series of such
+//! rounds, and a surge that lasts long enough is a *flood*.
 //!
-//! Normal traffic may be mistaken for a flood, so three rules limit the harm that throttling can
-//! do:
-//!
-//! - A tenant is never throttled below 1.5 times its baseline rate.
-//! - An open-loop client, which sends at its own pace without waiting for responses, is exempted
-//!   from throttling immediately.
-//! - Every throttling decision expires.
+//! The rate of a flood is set by delay-based congestion control with multiplicative increase and
+//! decrease (MIMD). It falls while the tenant congests the cluster, and rises otherwise. The base latency
+//! is measured at a minimum rate, as in the ProbeRTT phase of BBR (Cardwell et al., 2016), so it includes
+//! the distance between regions. Normal traffic that is mistaken for a flood, such as the backlog after
+//! a failover, thus regains its rate within seconds.
 
 use std::time::Duration;
 
@@ -25,16 +24,18 @@ const ROUNDS: u32 = 4;
 /// How long a tenant counts as active, as a pair `(step, maximum)`. Each call to `stay` extends the
 /// remaining time by `step`, up to `maximum`.
 const STAYS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(10));
-/// Time after which throttling expires and the tenant is evaluated again. A tenant that has been
-/// idle for this long is no longer tracked.
-const TERM: Duration = Duration::from_secs(120);
-/// For this long after throttling begins, the node checks whether the tenant is an open-loop
-/// client, which sends without waiting for responses.
-const TRIAL: Duration = Duration::from_secs(1);
-/// How long an open-loop client is exempt from throttling.
-const EXEMPT_FOR: Duration = Duration::from_secs(10);
-/// Number of rounds over which the baseline rate is averaged.
-const USUAL_ROUNDS: u64 = 64;
+/// A tenant that has been idle for this long is no longer tracked.
+const IDLE_MAX: Duration = Duration::from_secs(120);
+/// The cluster is congested only if the queueing delay exceeds both this and half of the base latency.
+const DELAY_TOLERATED: Duration = Duration::from_millis(2);
+/// The base latency is measured again after this many congested rounds, because it may have risen. In a
+/// lasting flood, about every third round is congested.
+const BASE_LATENCY_ROUNDS: u32 = 32;
+/// The limit after a congested round, as a percentage of the previous limit.
+const DECREASE_PERCENT: u64 = 70;
+/// Without congestion, the limit grows by its own size in this time, which is 25 % in a normal round.
+/// Rounds are longer if a node is distant or unreachable.
+const INCREASE_TIME: Duration = Duration::from_millis(500);
 /// Lowest rate to which a tenant is throttled, in weight per second.
 const RATE_MIN: u64 = 50;
 
@@ -53,21 +54,30 @@ pub(super) struct ClusterLoad<'a> {
 /// A tenant's measurements for one round.
 #[derive(Debug, Clone, Copy, Default)]
 struct Round {
+    duration: Duration,
     /// Throughput: the total weight of the actions that were decided per second.
     rate: u64,
-    /// The total weight of the actions in flight, averaged over the round. `peak` is the maximum of
-    /// that weight.
+    /// The total weight of the actions in flight, averaged over the round.
     mean: u64,
-    peak: u64,
+    /// The mean latency of the decided actions after they left the tenant's queue, if there were any.
+    latency: Option<Duration>,
 }
 
-/// A run of recent rounds in which the tenant was heavy and the cluster was saturated.
+/// A run of recent rounds in which the tenant was heavy and congested the cluster.
 #[derive(Debug, Clone, Copy, Default)]
 struct Surge {
     rounds: u32,
     /// Mean throughput over these rounds, in weight per second.
     rate: u64,
-    peak: u64,
+}
+
+/// The lowest latency of a throttled tenant since it was last at the minimum rate.
+#[derive(Debug, Clone, Copy)]
+struct BaseLatency {
+    latency: Duration,
+    /// The rounds with decisions, and the congested rounds, since the tenant was at the minimum rate.
+    samples: u32,
+    congested_rounds: u32,
 }
 
 /// The measured load and the throttling state of one tenant.
@@ -76,22 +86,20 @@ pub(super) struct Load {
     /// Total weight of the actions in flight, and the time at which it last changed.
     open: (u64, Duration),
     /// Total weight of the actions decided in the current round.
-    answered: u64,
+    decided: u64,
+    /// The sum of the latencies of these actions, each multiplied by its weight, in microseconds.
+    latency_sum_us: u64,
     /// In-flight weight integrated over the current round, in weight times microseconds.
     area: u64,
-    /// Maximum in-flight weight in the current round.
-    peak: u64,
     last: Round,
     surge: Surge,
     /// Number of consecutive rounds in which the tenant showed no sign of flooding.
     calm: u32,
-    /// The tenant's baseline rate multiplied by [`USUAL_ROUNDS`]. The baseline is a moving average
-    /// of the tenant's throughput that excludes surges.
-    usual: u64,
-    /// If the tenant is throttled, its permitted rate and the time at which throttling began.
-    slowed: Option<(u64, Duration)>,
+    /// The latency without congestion. It is unknown until the tenant has been throttled once.
+    base: Option<BaseLatency>,
+    /// The rate to which the tenant is throttled, in weight per second.
+    limit: Option<u64>,
     stays_until: Duration,
-    exempt_until: Duration,
 }
 
 impl Load {
@@ -104,91 +112,134 @@ impl Load {
         self.stays_until = (self.stays_until.max(now) + STAYS.0).min(now + STAYS.1);
     }
 
-    pub(super) fn close(&mut self, weight: u64, decided: u64, now: Duration) {
+    pub(super) fn close(&mut self, weight: u64, now: Duration) {
         self.set_open(self.open.0.saturating_sub(weight), now);
-        self.answered += decided;
+    }
+
+    pub(super) fn record_decided(&mut self, weight: u64, latency: Duration) {
+        self.decided += weight;
+        self.latency_sum_us += weight * latency.as_micros() as u64;
     }
 
     fn set_open(&mut self, weight: u64, now: Duration) {
         let (before, since) = self.open;
         self.area += before * now.saturating_sub(since).as_micros() as u64;
         self.open = (weight, now.max(since));
-        self.peak = self.peak.max(weight);
     }
 
     pub(super) fn measure(&mut self, since: Duration, now: Duration) {
         self.set_open(self.open.0, now);
-        let micros = now.saturating_sub(since).max(ROUND).as_micros() as u64;
-        self.last = Round { rate: self.answered * 1_000_000 / micros, mean: self.area / micros, peak: self.peak };
-        self.answered = 0;
+        let duration = now.saturating_sub(since).max(ROUND);
+        let micros = duration.as_micros() as u64;
+        let latency = self.latency_sum_us.checked_div(self.decided).map(Duration::from_micros);
+        self.last = Round { duration, rate: self.decided * 1_000_000 / micros, mean: self.area / micros, latency };
+        self.decided = 0;
+        self.latency_sum_us = 0;
         self.area = 0;
-        self.peak = self.open.0;
     }
 
-    pub(super) fn judge(&mut self, around: ClusterLoad<'_>, percent: u64, now: Duration) {
-        let slowed_for = Duration::from_millis(around.flood.map_or(0, |flood| flood.slowed_ms.into()));
-        if let Some(flood) = around.flood.filter(|_| !self.floods() && now >= self.exempt_until) {
-            self.surge = Surge { rounds: ROUNDS, rate: flood.rate.into(), peak: self.last.peak.max(self.surge.peak) };
+    /// Updates the surge and the limit after a round. The limit is at least `percent` percent of the
+    /// surge's throughput.
+    pub(super) fn judge(&mut self, around: ClusterLoad<'_>, percent: u64) {
+        if let Some(flood) = around.flood.filter(|_| !self.floods()) {
+            self.surge = Surge { rounds: ROUNDS, rate: flood.rate.into() };
         }
-        self.follow(around, now);
-        let rate = (self.surge.rate * percent / 100).max(self.usual * 3 / 2 / USUAL_ROUNDS).max(RATE_MIN);
-        let is_slowed = self.floods() && around.has_neighbours && now >= self.exempt_until && percent < 100;
-        self.slowed = is_slowed.then(|| self.slowed.unwrap_or((rate, now.saturating_sub(slowed_for))));
+        if let Some(limit) = self.limit {
+            self.sample_base_latency(limit <= self.surge.limit_min(percent));
+        }
+        let congests = self.congests(around);
+        self.expire_base_latency(congests);
+        self.update_surge(congests, around.flood.is_some());
+
+        let is_throttled = self.floods() && around.has_neighbours && percent < 100;
+        self.limit = is_throttled.then(|| self.next_limit(congests, self.surge.limit_min(percent)));
     }
 
-    /// Extends or ends the current surge, based on the measurements of the last round.
-    fn follow(&mut self, around: ClusterLoad<'_>, now: Duration) {
+    /// Only a latency at the minimum rate may raise the base latency, for example after the leader has
+    /// moved to another region. At any other rate, the tenant's own load could be the cause.
+    fn sample_base_latency(&mut self, is_at_minimum_rate: bool) {
+        let Some(latency) = self.last.latency else { return };
+        if is_at_minimum_rate {
+            self.base = Some(BaseLatency { latency, samples: 1, congested_rounds: 0 });
+        } else if let Some(base) = &mut self.base {
+            base.latency = base.latency.min(latency);
+            base.samples = base.samples.saturating_add(1);
+        }
+    }
+
+    fn expire_base_latency(&mut self, congests: bool) {
+        let Some(base) = &mut self.base else { return };
+        let is_throttled = self.limit.is_some();
+        base.congested_rounds += u32::from(is_throttled && congests);
+        // The first samples include the queues that built up before the tenant was throttled.
+        let is_unconfirmed = !is_throttled && base.samples < ROUNDS;
+        if is_unconfirmed || base.congested_rounds >= BASE_LATENCY_ROUNDS {
+            self.base = None;
+        }
+    }
+
+    fn congests(&self, around: ClusterLoad<'_>) -> bool {
         // Blame this tenant for the saturation only if it has at least a quarter of the heaviest
         // tenant's load. During a flood, the actions of other tenants also queue up, but those
         // tenants have far fewer actions in flight than the flooding tenant.
         let saturates = around.is_saturated && self.last.mean >= around.heaviest / 4;
-        let presses = self.last.mean >= HEAVY && (saturates || self.slowed.is_some());
-        self.calm = if presses { 0 } else { self.calm.saturating_add(1) };
-        let lasts = self.calm < ROUNDS || around.flood.is_some();
-        match self.slowed {
-            Some((_, since)) if now - since < TRIAL && self.is_open_loop() => self.exempt(now + EXEMPT_FOR),
-            Some((_, since)) if now - since >= TERM => self.exempt(now + ROUND * ROUNDS),
-            Some(_) if lasts => {}
-            None if presses => self.surge.add(self.last),
-            None if lasts && self.surge.rounds > 0 => {}
-            _ => self.rest(),
+        let latency_max = self.base.map(|base| base.latency + (base.latency / 2).max(DELAY_TOLERATED));
+        saturates && self.last.latency.zip(latency_max).is_none_or(|(latency, max)| latency > max)
+    }
+
+    /// Returns `true` if the tenant is throttled, but got less than half of its rate in the last round.
+    /// A round without decisions shows nothing, because one large action can use several rounds' rate.
+    fn is_below_limit(&self) -> bool {
+        self.last.latency.is_some() && self.limit.is_some_and(|limit| self.last.rate < limit / 2)
+    }
+
+    /// Returns `true` if most of the tenant's actions in flight are waiting in the listener. By Little's
+    /// law, the number that the cluster is processing is the throughput multiplied by the latency.
+    fn has_backlog(&self) -> bool {
+        let in_progress = self.last.rate * self.last.latency.unwrap_or_default().as_micros() as u64 / 1_000_000;
+        self.last.mean >= 2 * in_progress + HEAVY
+    }
+
+    /// Extends or ends the current surge. `is_reported` is set if any node reports the tenant's flood.
+    fn update_surge(&mut self, congests: bool, is_reported: bool) {
+        let needs_limit = self.limit.is_some() && (self.has_backlog() || !self.is_below_limit());
+        let is_surging = self.last.mean >= HEAVY && (congests || needs_limit);
+        self.calm = if is_surging { 0 } else { self.calm.saturating_add(1) };
+        if self.calm >= ROUNDS && !is_reported {
+            self.surge = Surge::default();
+        } else if is_surging && self.limit.is_none() {
+            self.surge.add(self.last);
         }
     }
 
-    /// Returns `true` if the client is open-loop, meaning that it sends without waiting for
-    /// responses. The sign of this is that the client had few actions in flight before throttling,
-    /// and has more than twice as many now. A client that waits for responses slows down when it is
-    /// throttled, so its actions do not pile up.
-    fn is_open_loop(&self) -> bool {
-        self.surge.peak < self.surge.rate / 4 && self.last.peak > 2 * self.surge.peak
-    }
-
-    fn exempt(&mut self, until: Duration) {
-        self.surge = Surge::default();
-        self.slowed = None;
-        self.exempt_until = until;
-    }
-
-    fn rest(&mut self) {
-        self.surge = Surge::default();
-        self.usual = self.usual - self.usual / USUAL_ROUNDS + self.last.rate;
+    fn next_limit(&self, congests: bool, limit_min: u64) -> u64 {
+        if self.base.is_none() {
+            return limit_min;
+        }
+        let next = match self.limit {
+            None => self.surge.rate * DECREASE_PERCENT / 100,
+            Some(limit) if self.last.latency.is_none() => limit,
+            Some(limit) if congests => limit * DECREASE_PERCENT / 100,
+            Some(limit) if self.is_below_limit() => limit,
+            Some(limit) => limit + (limit as f64 * self.last.duration.div_duration_f64(INCREASE_TIME).min(1.0)) as u64,
+        };
+        next.max(limit_min)
     }
 
     pub(super) fn rate(&self) -> Option<u64> {
-        self.slowed.map(|(rate, _)| rate)
+        self.limit
     }
 
     /// Returns the mean weight that the cluster was processing for this tenant in the last round.
     /// The result is 0 for a throttled tenant, because its actions wait at the listener.
     pub(super) fn pressure(&self) -> u64 {
-        if self.slowed.is_some() { 0 } else { self.last.mean }
+        if self.limit.is_some() { 0 } else { self.last.mean }
     }
 
     /// Returns a flood report if the tenant is flooding and has recently put heavy load on this
     /// node.
-    pub(super) fn flood(&self, tenant: &str, now: Duration) -> Option<FloodV1> {
-        let slowed_ms = self.slowed.map_or(0, |(_, since)| now.saturating_sub(since).as_millis() as u32);
-        let report = || FloodV1 { tenant: tenant.to_owned(), rate: self.surge.rate as u32, slowed_ms };
+    pub(super) fn flood(&self, tenant: &str) -> Option<FloodV1> {
+        let report = || FloodV1 { tenant: tenant.to_owned(), rate: self.surge.rate as u32 };
         (self.floods() && self.calm < ROUNDS).then(report)
     }
 
@@ -205,7 +256,7 @@ impl Load {
     }
 
     pub(super) fn is_forgotten(&self, now: Duration) -> bool {
-        self.open.0 == 0 && now > self.stays_until + TERM
+        self.open.0 == 0 && now > self.stays_until + IDLE_MAX
     }
 }
 
@@ -213,6 +264,9 @@ impl Surge {
     fn add(&mut self, round: Round) {
         self.rounds = (self.rounds + 1).min(4 * ROUNDS);
         self.rate = (self.rate * u64::from(self.rounds - 1) + round.rate) / u64::from(self.rounds);
-        self.peak = round.peak.max(self.peak - self.peak / 16);
+    }
+
+    fn limit_min(&self, percent: u64) -> u64 {
+        (self.rate * percent / 100).max(RATE_MIN)
     }
 }

@@ -1,116 +1,201 @@
-//! Tests flood detection round by round, with a heavy tenant on one node and a neighbour on
-//! another.
+//! Tests flood detection and throttling against a model of one node, with a neighbour on another.
 
 use super::*;
+
+/// The actions per second that the node can decide.
+const CAPACITY: u64 = 8_000;
+const ROUNDS_PER_SECOND: u64 = 8;
+const NEAR: Duration = Duration::from_millis(2);
+const FAR: Duration = Duration::from_millis(80);
+
+/// The load of the tenant `bulk`.
+#[derive(Clone, Copy)]
+enum Traffic {
+    /// A closed loop that keeps [`CONNECTIONS`] actions in flight.
+    Flood,
+    /// This many new actions per second, over a pool of [`CONNECTIONS`] connections.
+    Steady(u64),
+}
+use Traffic::{Flood, Steady};
+
+const CONNECTIONS: u64 = 1_024;
 
 struct Fixture {
     floods: Floods,
     now: Duration,
     other: LoadReportV1,
-}
-
-/// The load that the tenant `bulk` puts on the node.
-#[derive(Clone, Copy)]
-struct Traffic {
-    /// Number of actions in flight.
-    open: u64,
-    /// Responses per second.
-    rate: u64,
+    /// The latency of an action on an idle node.
+    latency: Duration,
+    capacity: u64,
+    /// The actions that the tenant wants to send and that have not been decided.
+    backlog: u64,
 }
 
 impl Fixture {
     fn beside(modest: &[&str]) -> Self {
-        let other =
-            LoadReportV1 { modest: modest.iter().map(|name| (*name).to_owned()).collect(), ..LoadReportV1::default() };
-        Self { floods: Floods::default(), now: Duration::ZERO, other }
+        let modest = modest.iter().map(|name| (*name).to_owned()).collect();
+        let other = LoadReportV1 { modest, ..LoadReportV1::default() };
+        Self { floods: Floods::default(), now: Duration::ZERO, other, latency: NEAR, capacity: CAPACITY, backlog: 0 }
     }
 
-    /// Runs `rounds` rounds in which the tenant `bulk` keeps `open` actions in flight and receives
-    /// `rate` responses per second. Returns the rate to which it is then throttled, if any.
-    fn run(&mut self, rounds: u32, Traffic { open, rate }: Traffic, is_saturated: bool) -> Option<u64> {
-        let tenant = "bulk".into();
-        for _ in 0..rounds {
-            let since = self.now;
-            let calls = (rate / 8 / open).max(1) as u32;
-            for _ in 0..calls {
-                self.floods.open(&tenant, open, self.now);
-                self.floods.stay(&tenant, self.now);
-                self.now += ROUND / calls;
-                self.floods.close(&tenant, open, open, self.now);
-            }
-            self.floods.measure(since, self.now, is_saturated);
-            self.floods.judge(&[self.floods.load_report(self.now), self.other.clone()], 10, self.now);
+    /// Runs one round, and returns the throughput per second.
+    fn round(&mut self, traffic: Traffic) -> u64 {
+        let tenant = Arc::from("bulk");
+        self.backlog = match traffic {
+            Flood => CAPACITY,
+            Steady(rate) => self.backlog + rate / ROUNDS_PER_SECOND,
+        };
+        let limit = self.floods.rate(&tenant).unwrap_or(u64::MAX).min(self.capacity);
+        let decided = self.backlog.min(limit / ROUNDS_PER_SECOND);
+        self.backlog -= decided;
+
+        // The queueing delay grows with the utilisation as in an M/M/1 queue, until the node is full.
+        let rate = decided * ROUNDS_PER_SECOND;
+        let percent = (100 * rate / CAPACITY) as u32;
+        let latency = self.latency + NEAR * percent / (101 - percent);
+        let in_flight = (self.backlog + rate * latency.as_micros() as u64 / 1_000_000).min(CONNECTIONS);
+
+        let since = self.now;
+        self.now += ROUND;
+        self.floods.open(&tenant, in_flight, since);
+        self.floods.stay(&tenant, since);
+        self.floods.record_decided(&tenant, decided, latency);
+        self.floods.close(&tenant, in_flight, self.now);
+        self.floods.measure(since, self.now, percent >= 40);
+        self.floods.judge(&[self.floods.load_report(self.now), self.other.clone()], 10);
+        if matches!(traffic, Flood) {
+            self.backlog = 0;
         }
-        self.floods.rate(&tenant)
+        rate
+    }
+
+    /// Runs `rounds` rounds, and returns the rate to which the tenant is then throttled, if any.
+    fn run(&mut self, rounds: u64, traffic: Traffic) -> Option<u64> {
+        (0..rounds).for_each(|_| _ = self.round(traffic));
+        self.floods.rate("bulk")
+    }
+
+    /// Runs the traffic for ten seconds, and returns the throughput of each round.
+    fn rates(&mut self, traffic: Traffic) -> Vec<u64> {
+        (0..10 * ROUNDS_PER_SECOND).map(|_| self.round(traffic)).collect()
     }
 }
 
-const FULL: Traffic = Traffic { open: 50, rate: 4_000 };
-const SLOWED: Traffic = Traffic { open: 50, rate: 400 };
-
 #[test]
 fn a_flood_is_throttled_while_it_lasts_and_has_a_neighbour() {
-    let mut server = Fixture::beside(&["shop"]);
-    assert_eq!(server.run(3, FULL, true), None, "a burst passes");
-    assert_eq!(server.run(1, FULL, true), Some(400));
-    assert_eq!(server.run(400, SLOWED, false), Some(400), "the load is still heavy");
-    assert_eq!(server.run(5, Traffic { open: 1, rate: 40 }, false), None);
-    assert_eq!(server.run(4, FULL, true), Some(400));
-    server.other.modest.clear();
-    assert_eq!(server.run(1, SLOWED, false), None);
+    let mut node = Fixture::beside(&["shop"]);
+    assert_eq!(node.run(3, Flood), None, "a burst passes");
+    assert_eq!(node.run(1, Flood), Some(CAPACITY / 10));
+    assert_eq!(node.run(5, Steady(40)), None);
+    assert!(node.run(4, Flood).is_some());
+    node.other.modest.clear();
+    assert_eq!(node.run(1, Flood), None);
+}
+
+#[test]
+fn a_flood_gets_a_share_of_the_capacity_but_never_fills_the_node() {
+    let mut node = Fixture::beside(&["shop"]);
+    node.run(5_000, Flood);
+    let rates = node.rates(Flood);
+    let mean = rates.iter().sum::<u64>() / rates.len() as u64;
+    assert!(mean > CAPACITY / 4 && rates.iter().all(|rate| *rate < CAPACITY * 3 / 4), "{rates:?}");
 }
 
 #[test]
 fn a_tenant_is_not_throttled_without_neighbours_or_while_the_cluster_has_capacity() {
-    assert_eq!(Fixture::beside(&[]).run(40, FULL, true), None);
-    assert_eq!(Fixture::beside(&["bulk"]).run(40, FULL, true), None);
-    assert_eq!(Fixture::beside(&["shop"]).run(40, FULL, false), None, "far regions keep many actions open");
+    assert_eq!(Fixture::beside(&[]).run(40, Flood), None);
+    assert_eq!(Fixture::beside(&["bulk"]).run(40, Flood), None);
+
+    let mut far = Fixture { latency: FAR, ..Fixture::beside(&["shop"]) };
+    assert_eq!(far.run(40, Steady(2_000)), None, "far regions keep many actions in flight");
 }
 
 #[test]
 fn a_tenant_queued_behind_a_larger_flood_is_not_throttled() {
-    let mut server = Fixture::beside(&["shop"]);
-    server.other.heaviest = 1_000;
-    assert_eq!(server.run(40, FULL, true), None);
-    assert_eq!(server.floods.load_report(server.now).modest, ["bulk"]);
+    let mut node = Fixture::beside(&["shop"]);
+    node.other.heaviest = 10 * CONNECTIONS;
+    assert_eq!(node.run(40, Flood), None);
+    assert_eq!(node.floods.load_report(node.now).modest, ["bulk"]);
 }
 
 #[test]
-fn a_tenant_throttled_after_a_stall_keeps_more_than_its_baseline_rate() {
-    let mut server = Fixture::beside(&["shop"]);
-    server.run(400, Traffic { open: 1, rate: 1_000 }, false);
-    assert!(server.run(4, Traffic { open: 125, rate: 1_000 }, true).is_some_and(|rate| rate > 1_400));
+fn a_steady_tenant_catches_up_after_a_failover() {
+    for latency in [NEAR, FAR] {
+        let mut node = Fixture { latency, ..Fixture::beside(&["shop"]) };
+        node.run(400, Steady(1_200));
+        node.capacity = 0;
+        node.run(24, Steady(1_200));
+        node.capacity = CAPACITY;
+
+        // The clients of the failed node now use this one too.
+        assert!(node.run(4, Steady(2_400)).is_some(), "the backlog resembles a flood");
+        assert_eq!(node.run(20 * ROUNDS_PER_SECOND, Steady(2_400)), None, "{latency:?}");
+        assert_eq!(node.backlog, 0, "{latency:?}");
+    }
 }
 
 #[test]
-fn an_open_loop_client_is_exempted_from_throttling() {
-    let mut server = Fixture::beside(&["shop"]);
-    assert_eq!(server.run(4, FULL, true), Some(400));
-    assert_eq!(server.run(1, Traffic { open: 500, rate: 400 }, false), None);
-    assert_eq!(server.run(70, FULL, true), None);
+fn a_busy_tenant_is_released_if_its_latency_is_due_to_distance() {
+    let mut node = Fixture { latency: FAR, ..Fixture::beside(&["shop"]) };
+    assert!(node.run(4, Steady(4_800)).is_some(), "the base latency is not known yet");
+    assert_eq!(node.run(10 * ROUNDS_PER_SECOND, Steady(4_800)), None);
+    assert!(node.rates(Steady(4_800)).iter().all(|rate| *rate == 4_800));
+
+    // The leader moves to a more distant region.
+    node.latency = 3 * FAR;
+    assert_eq!(node.run(30 * ROUNDS_PER_SECOND, Steady(4_000)), None);
+    assert_eq!(node.backlog, 0);
 }
 
 #[test]
 fn a_tenant_that_floods_another_node_is_throttled_locally_too() {
-    let mut server = Fixture::beside(&["shop"]);
-    server.other.floods = vec![FloodV1 { tenant: "bulk".to_owned(), rate: 3_000, slowed_ms: 0 }];
-    assert_eq!(server.run(40, Traffic { open: 1, rate: 40 }, false), Some(300));
-    assert_eq!(server.floods.load_report(server.now).floods, [], "two nodes could keep a tenant throttled forever");
-    server.other.floods.clear();
-    assert_eq!(server.run(1, Traffic { open: 1, rate: 40 }, false), None);
+    let mut node = Fixture::beside(&["shop"]);
+    node.other.floods = vec![FloodV1 { tenant: "bulk".to_owned(), rate: 3_000 }];
+    assert_eq!(node.run(40, Steady(40)), Some(300));
+    assert_eq!(node.floods.load_report(node.now).floods, [], "two nodes could keep a tenant throttled forever");
+    node.other.floods.clear();
+    assert_eq!(node.run(1, Steady(40)), None);
+}
+
+#[test]
+fn a_report_from_another_node_does_not_keep_cutting_the_rate_on_an_idle_one() {
+    let mut node = Fixture::beside(&["shop"]);
+    node.other.floods = vec![FloodV1 { tenant: "bulk".to_owned(), rate: 3_000 }];
+    node.run(8 * ROUNDS_PER_SECOND, Steady(1_000));
+    assert!(node.rates(Steady(1_000)).iter().all(|rate| *rate == 1_000));
+}
+
+#[test]
+fn a_millisecond_of_queueing_is_not_congestion() {
+    let mut node = Fixture::beside(&["shop"]);
+    assert!(node.run(4, Steady(3_400)).is_some());
+    assert_eq!(node.run(60 * ROUNDS_PER_SECOND, Steady(3_400)), None);
+    assert_eq!(node.backlog, 0);
+}
+
+#[test]
+fn the_tail_of_a_burst_is_not_remembered_as_the_base_latency() {
+    let mut node = Fixture::beside(&["shop"]);
+    node.run(4, Flood);
+    node.latency = Duration::from_millis(200);
+    node.run(1, Flood);
+    node.latency = NEAR;
+    assert_eq!(node.run(8, Steady(0)), None);
+    assert!(node.run(4, Flood).is_some());
+}
+
+#[test]
+fn a_tenant_with_a_backlog_stays_throttled_even_if_few_of_its_actions_are_decided() {
+    let mut node = Fixture::beside(&["shop"]);
+    node.run(4, Flood);
+    node.capacity = 80;
+    assert!(node.run(40, Flood).is_some());
 }
 
 #[test]
 fn short_pauses_do_not_hide_a_flood() {
-    let mut server = Fixture::beside(&["shop"]);
-    server.run(2, FULL, true);
-    server.run(3, Traffic { open: 1, rate: 8 }, false);
-    assert_eq!(server.run(2, FULL, true), Some(400));
-}
-
-#[test]
-fn throttling_expires_after_two_minutes() {
-    let mut server = Fixture::beside(&["shop"]);
-    server.run(4, FULL, true);
-    assert_eq!(server.run(970, SLOWED, false), None);
+    let mut node = Fixture::beside(&["shop"]);
+    node.run(2, Flood);
+    node.run(3, Steady(8));
+    assert_eq!(node.run(2, Flood), Some(CAPACITY / 10));
 }

@@ -101,31 +101,38 @@ impl Rates {
         ask: &Ask<'a>,
     ) -> Vec<Answer> {
         let begun = self.clock.now();
-        let mut open = self.open(holder.clone(), submission.actions.iter().map(weight).sum(), begun);
+        let _open = self.open(holder.clone(), submission.actions.iter().map(weight).sum(), begun);
         self.floods.stay(&holder, begun);
         let window = self.window(&holder, begun);
-        let answers = match self.line(&holder, begun) {
+        match self.line(&holder, begun) {
             Some(line) => {
                 let own = self.named_line(&format!("{holder}\n{credential}").into(), begun);
                 self.in_line(&holder, own, line, &window, submission, ask).boxed().await
             }
-            None => self.start(&window, submission.actions, submission.deadline, ask).await,
-        };
-        open.decided = open.weight * decided(&answers) as u64 / answers.len().max(1) as u64;
-        answers
+            None => self.start(&holder, &window, submission.actions, submission.deadline, ask).await,
+        }
     }
 
     /// Passes the actions to `ask` immediately, and counts them in `window` until they are answered. The
     /// window is updated even without congestion, so that it has the right size when congestion begins.
-    fn start<'a>(
-        &self,
+    fn start<'s, 'a>(
+        &'s self,
+        holder: &'s str,
         window: &Arc<Window>,
         actions: Vec<Action>,
         deadline: Duration,
         ask: &Ask<'a>,
-    ) -> impl Future<Output = Vec<Answer>> + use<'_, 'a> {
-        let in_progress = window.start(actions.len(), self.clock.now());
-        ask(actions, deadline).inspect(move |answers| in_progress.finish(decided(answers), self.clock.now()))
+    ) -> impl Future<Output = Vec<Answer>> + use<'s, 'a> {
+        let begun = self.clock.now();
+        let total_weight: u64 = actions.iter().map(weight).sum();
+        let in_progress = window.start(actions.len(), begun);
+        ask(actions, deadline).inspect(move |answers| {
+            let now = self.clock.now();
+            let decided = decided(answers);
+            in_progress.finish(decided, now);
+            let decided_weight = total_weight * decided as u64 / answers.len().max(1) as u64;
+            self.floods.record_decided(holder, decided_weight, now.saturating_sub(begun));
+        })
     }
 
     /// Waits until the tenant may send one command that weighs as much as a small action. The command
@@ -147,7 +154,7 @@ impl Rates {
                 state.next = self.clock.now().saturating_sub(SLACK).max(state.next) + cost_of(1, rate);
             }
         }
-        open.decided = open.weight;
+        open.started_at = Some(self.clock.now());
         open
     }
 
@@ -163,7 +170,7 @@ impl Rates {
             let _turn = line.lock().await;
             self.clock.sleep(cost_of(READ_WEIGHT, rate)).await;
         }
-        open.decided = open.weight;
+        open.started_at = Some(self.clock.now());
         open
     }
 
@@ -178,7 +185,7 @@ impl Rates {
 
     fn open(&self, holder: Arc<str>, weight: u64, now: Duration) -> Open<'_> {
         let weight = if self.floods.open(&holder, weight, now) { weight } else { 0 };
-        Open { rates: self, holder, weight, decided: 0 }
+        Open { rates: self, holder, weight, started_at: None }
     }
 
     async fn in_line<'a>(
@@ -221,7 +228,8 @@ impl Rates {
             };
             // A throttled tenant is paced too, because its rate may exceed what a congested node can do.
             self.pacer.admit(part.iter().map(weight).sum()).await;
-            let answers = self.start(window, part, (begun + deadline).saturating_sub(self.clock.now()), ask).boxed();
+            let answers =
+                self.start(holder, window, part, (begun + deadline).saturating_sub(self.clock.now()), ask).boxed();
             Some((answers, (!rest.is_empty()).then_some((state, rest))))
         });
         // Each part is retried separately, so concurrent parts can overtake each other. Only a tenant with
@@ -337,12 +345,17 @@ struct Open<'a> {
     rates: &'a Rates,
     holder: Arc<str>,
     weight: u64,
-    decided: u64,
+    /// When a command or a query left the queue. [`Rates::start`] measures the latency of actions.
+    started_at: Option<Duration>,
 }
 
 impl Drop for Open<'_> {
     fn drop(&mut self) {
-        self.rates.floods.close(&self.holder, self.weight, self.decided, self.rates.clock.now());
+        let now = self.rates.clock.now();
+        if let Some(started_at) = self.started_at {
+            self.rates.floods.record_decided(&self.holder, self.weight, now.saturating_sub(started_at));
+        }
+        self.rates.floods.close(&self.holder, self.weight, now);
     }
 }
 
@@ -399,14 +412,19 @@ mod tests {
         assert_eq!(passed, (0..29).map(|id| id.to_string()).collect::<Vec<_>>());
     }
 
+    /// Throttles the tenant `heavy` to 50 actions per second.
+    fn throttle(rates: &Rates) {
+        let now = rates.clock.now();
+        let floods = vec![FloodV1 { tenant: "heavy".to_owned(), rate: 100 }];
+        let report = LoadReportV1 { floods, modest: vec!["modest".to_owned()], ..LoadReportV1::default() };
+        rates.floods.open(&"heavy".into(), 1, now);
+        assert!(rates.floods.judge(&[report], 5).contains_key("heavy"));
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_congested_node_paces_a_throttled_tenant_too() {
         let rates = congested();
-        let now = rates.clock.now();
-        let floods = vec![FloodV1 { tenant: "heavy".to_owned(), rate: 100, slowed_ms: 0 }];
-        let report = LoadReportV1 { floods, modest: vec!["modest".to_owned()], ..LoadReportV1::default() };
-        rates.floods.open(&"heavy".into(), 1, now);
-        assert!(rates.floods.judge(&[report], 5, now).contains_key("heavy"));
+        throttle(&rates);
         rates.pacer.admit(1_000).await;
 
         let passed = Mutex::default();

@@ -284,12 +284,12 @@ async fn a_tenant_stays_throttled_while_its_requests_wait_for_cpu_time() {
             let since = clock.now();
             clock.sleep(ROUND).await;
             floods.measure(since, clock.now(), true);
-            floods.judge(&[floods.load_report(clock.now())], 5, clock.now());
+            floods.judge(&[floods.load_report(clock.now())], 5);
         }
     };
     floods.open(&holder, 50, clock.now());
     rounds(5).await;
-    floods.close(&holder, 50, 0, clock.now());
+    floods.close(&holder, 50, clock.now());
     api.charge_response(1 << 32);
     let (waited, ()) = tokio::join!(api.throttle(), rounds(16));
     assert!(waited.is_err() && floods.rate(&holder).is_some());
