@@ -41,6 +41,9 @@ const SLACK: Duration = Duration::from_millis(2);
 /// Minimum time that a request waits before it is refused. An immediate refusal would let the
 /// caller keep sending at full speed.
 const TIMEOUT_MIN: Duration = Duration::from_millis(500);
+/// The weight of the smallest part into which a flood's batch is split. Smaller parts would cost much
+/// more CPU time per action, so throttling would add to the congestion that it should relieve.
+const PART_WEIGHT_MIN: u64 = 32;
 /// The weight of an audit query, where a small action weighs 1.
 const READ_WEIGHT: u64 = 32;
 /// The load that a request counts as while it waits for CPU time, in units of one small action.
@@ -272,11 +275,13 @@ impl Rates {
             }
             *next = now.saturating_sub(SLACK).max(*next);
             let mut part = Vec::new();
-            while *next <= now
+            let mut missing_weight = if self.floods.rate(holder).is_some() { PART_WEIGHT_MIN } else { 0 };
+            while (*next <= now || missing_weight > 0)
                 && part.len() < room
                 && let Some(action) = rest.pop_front()
             {
                 *next += cost_of(weight(&action), rate);
+                missing_weight = missing_weight.saturating_sub(weight(&action));
                 part.push(action);
             }
             return Some(part);
@@ -452,6 +457,17 @@ mod tests {
         let submission = Submission { actions, mode: Mode::Enforce, deadline: Duration::from_secs(10) };
         assert_eq!(rates.pass(tenant.into(), "key", submission, &ask).await.len(), count);
         parts.into_inner()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_batch_of_a_throttled_tenant_is_not_split_into_tiny_parts() {
+        let rates = Rates::new(0, Arc::default(), Arc::new(RealClock::new()));
+        throttle(&rates);
+
+        let parts = parts(&rates, "heavy", 70, 0, false).await;
+
+        assert_eq!(parts.iter().map(|(size, _)| *size).collect::<Vec<_>>(), [32, 32, 6]);
+        assert!(parts[2].1 > 1_250, "64 actions take 1,280 ms at this rate: {parts:?}");
     }
 
     #[tokio::test(start_paused = true)]
