@@ -118,8 +118,8 @@ pub const STALE_RETRIES_MAX: u32 = 3;
 
 /// Maximum time for which a partition stores a client-chosen request id to detect retries.
 pub const IDEMPOTENCY_WINDOW_MS: u64 = 3_600_000;
-/// Maximum number of request ids that a partition stores (about 100 B each, so 105 MB in memory and
-/// 44 MB in a snapshot). When the table is full, ids are evicted from the tenant that has the most.
+/// Maximum number of request ids that a partition stores (about 150 B each, so 160 MB in memory and
+/// 53 MB in a snapshot). When the table is full, ids are evicted from the tenant that has the most.
 pub const IDEMPOTENCY_ENTRIES_MAX: usize = 1_048_576;
 /// Maximum number of requests to quarantine, restrict or release an agent that a partition stores
 /// to detect retries. They are stored separately from the request ids of actions.

@@ -8,7 +8,8 @@
 //! passes, every mark rises to at least the current time minus the maximum age. When the table is
 //! full, it evicts the oldest id of the tenant with the most records ([`crate::share`]) and raises
 //! that tenant's mark to the time of the evicted id. A tenant that floods the table therefore
-//! affects only itself.
+//! affects only itself. To save memory, the table evicts in the same way as soon as it is a quarter
+//! full, but then only ids that are at least [`RETAINED_MS`] old.
 //!
 //! A request id may contain the time at which it was issued. This timestamp comes from the client
 //! and cannot be verified. It may be up to `REQUEST_SKEW_MAX_MS` ahead of *log time*, which is the
@@ -42,6 +43,10 @@ use crate::share::Shares;
 /// one, so that a backlog shrinks.
 const FREED_PER_RECORD: usize = 4;
 
+/// How long an id is stored unless the table is full, in milliseconds. It is much longer than
+/// [`CLIENT_RETRY_MS_MAX`], because an id from a client whose clock is behind appears older than it is.
+pub const RETAINED_MS: u64 = 5 * CLIENT_RETRY_MS_MAX;
+
 /// How long a request id without a timestamp identifies the same request, in milliseconds.
 pub const UNDATED_MS: u64 = CLIENT_RETRY_MS_MAX;
 
@@ -49,7 +54,7 @@ pub const UNDATED_MS: u64 = CLIENT_RETRY_MS_MAX;
 /// equal on all replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DedupBounds {
-    /// Maximum number of records. Each record takes about 100 bytes, including the indexes for
+    /// Maximum number of records. Each record takes about 150 bytes, including the indexes for
     /// looking it up by id and by age.
     pub entries_max: usize,
     /// Maximum age of a record, in milliseconds of log time.
@@ -209,6 +214,7 @@ impl Dedup {
             self.shares.add(tenant);
         }
         self.free_evicted(tenant);
+        self.trim(tenant, now_ms);
         self.make_space(tenant);
     }
 
@@ -262,6 +268,20 @@ impl Dedup {
             self.evict_oldest(giver, true);
         }
         always!(self.is_counted(tenant), "dedup-indexes-agree", "tenant {tenant}");
+    }
+
+    /// Evicts a few old records if the table is more than a quarter full. `tenant` is the tenant that
+    /// has just added a record.
+    fn trim(&mut self, tenant: KeyedId, now_ms: u64) {
+        let excess = self.shares.total().saturating_sub(self.bounds.entries_max / 4);
+        for _ in 0..excess.min(FREED_PER_RECORD) {
+            let giver = self.shares.giver(tenant);
+            let oldest_ms = self.tenants.get(&giver).and_then(TenantRequests::oldest);
+            if oldest_ms.is_none_or(|oldest_ms| now_ms.saturating_sub(oldest_ms) < RETAINED_MS) {
+                return;
+            }
+            self.evict_oldest(giver, true);
+        }
     }
 
     /// Iterates over a tenant's unexpired records, and yields the hash slot of each.

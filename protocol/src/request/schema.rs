@@ -111,7 +111,7 @@ crate::schemas! {
     /// The fields that the nested and flat forms have in common.
     struct ActionFields {
         /// The idempotency key, which lets the cluster recognize a retry. A UUIDv7 or ULID is
-        /// remembered for an hour. An id without a timestamp, such as `call_9f2`, deduplicates only
+        /// stored for up to an hour. An id without a timestamp, such as `call_9f2`, deduplicates only
         /// requests that have the same content. Such an id is remembered for a minute, or for an
         /// hour if `issued_at` is set. If the id is omitted, the node generates one, and a retry is
         /// treated as a new action.

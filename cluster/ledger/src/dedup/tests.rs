@@ -139,3 +139,21 @@ fn requests_moved_to_a_full_table_are_duplicates_or_too_old_but_never_new() {
     let known = OutcomeV1::Duplicate { leaf_index: 40, group: Some(GroupId(2)) };
     assert_eq!((receiver.answer(ONE, &request(4, 40), 70), receiver.len()), (Some(known), 4));
 }
+
+#[test]
+fn a_table_grows_beyond_a_quarter_of_its_capacity_only_for_recent_ids() {
+    let mut dedup = Dedup::new(DedupBounds { entries_max: 4_000, window_ms: 3_600_000 });
+    let mut now_ms = 0;
+    let mut send_every = |interval_ms: u64| {
+        for _ in 0..10_000 {
+            now_ms += interval_ms;
+            assert_eq!(execute(&mut dedup, ONE, &request(now_ms as u32, now_ms), now_ms), None);
+        }
+        (dedup.len(), dedup.covered_ms(now_ms) / 1_000)
+    };
+
+    assert_eq!(send_every(1_000), (1_000, 1_000));
+    assert_eq!(send_every(100), (3_000, 300));
+    assert_eq!(send_every(10), (4_000, 40));
+    assert_eq!(send_every(1_000), (1_000, 1_000), "the table shrinks after a peak");
+}
