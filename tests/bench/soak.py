@@ -12,6 +12,7 @@ nethical-chaos must be in the directory of BINARY. The defaults are 60, 5 and so
 import asyncio
 import collections
 import contextlib
+import gc
 import json
 import os
 import pathlib
@@ -27,12 +28,16 @@ from workload import small_action
 TENANT = "soak"
 AGENTS = 10_000
 #: The actions per second of each phase, and the actions in each request.
-PHASES = {"sustained": (1_000, 1), "peak": (5_000, 10)}
+PHASES = {"sustained": (1_000, 1), "peak": (5_000, 20)}
 #: The time that is reserved for starting the cluster and creating the keys, in seconds.
 SETUP_S = 120
 #: The time limit for one attempt and for all attempts of a request, in seconds.
 ATTEMPT_S = 6
 DEADLINE_S = 30
+#: The client errors that are retried. The others end the run, because they are mistakes of this script.
+RETRYABLE = (408, 429)
+#: The connections to each node. Without a limit, a fault makes the script open thousands, and it never catches up.
+CONNECTIONS_MAX = 256
 P95_MS_MAX = 200
 MEMORY_MIB_MAX = 1_024
 
@@ -46,6 +51,7 @@ class Node:
         self.region = settings["node"]["region"]
         self.address = settings["listen"]["http"].split(":")
         self.idle = []
+        self.permits = asyncio.Semaphore(CONNECTIONS_MAX)
         #: The start and the end of each attempt that did not succeed.
         self.failures = []
 
@@ -73,16 +79,17 @@ class Node:
 
 async def call(nodes, method, path, token, body, expected=b"", count=0):
     """Tries the nodes in turn until one returns `expected` at least `count` times. Returns None at the deadline."""
-    body = json.dumps(body)
     deadline = time.monotonic() + DEADLINE_S
     while time.monotonic() < deadline:
         for node in nodes:
-            begun = time.time()
             with contextlib.suppress(OSError, EOFError):
-                async with asyncio.timeout(ATTEMPT_S):
+                # The timeout starts with the permit. Otherwise, a long queue would make every attempt time out.
+                async with node.permits, asyncio.timeout(ATTEMPT_S):
+                    begun = time.time()
                     status, text = await node.request(method, path, token, body)
                 if status < 300 and text.count(expected) >= count:
                     return text
+                assert not 400 <= status < 500 or status in RETRYABLE, f"{path} returned {status}: {text[:500]}"
             node.failures.append((begun, time.time()))
         await asyncio.sleep(0.2)
     return None
@@ -91,13 +98,14 @@ async def call(nodes, method, path, token, body, expected=b"", count=0):
 async def create_keys(nodes, token):
     """Returns the name, the key and the preferred nodes of each agent, and the key of a gateway."""
     homes = [{"agents": f"{node.region}.*", "home": node.region} for node in nodes]
-    tenant = {"tenant": TENANT, "home": nodes[0].region, "agent_homes": homes}
+    tenant = json.dumps({"tenant": TENANT, "home": nodes[0].region, "agent_homes": homes})
     assert await call(nodes, "PUT", f"/v1/tenants/{TENANT}", token, tenant), "cannot create the tenant"
     limit = asyncio.Semaphore(256)
 
     async def create(name, **fields):
+        body = json.dumps({"name": name, "tenant": TENANT} | fields)
         async with limit:
-            return json.loads(await call(nodes, "POST", "/v1/keys", token, {"name": name, "tenant": TENANT} | fields))
+            return json.loads(await call(nodes, "POST", "/v1/keys", token, body))
 
     async def create_agent(number):
         at = number % len(nodes)
@@ -113,22 +121,23 @@ def request_id(rng):
     return "-".join([digits[:8], digits[8:12], digits[12:16], digits[16:20], digits[20:]])
 
 
-async def send_load(nodes, agents, gateway_key, phase, seconds):
-    """Returns the due time, the region and the latency of each request, in seconds. A failure has no latency."""
+async def send_load(nodes, agents, gateway_key, phase, seconds, results):
+    """Appends each request's due time, region and latency to `results`, in seconds. A failure has no latency."""
     rate, batch = PHASES[phase]
     rng = random.Random(1)
     path, _ = small_action(rng)
-    actions = [small_action(rng)[1] for _ in range(5_000)]
-    results = []
+    # The actions are serialized in advance and without their opening brace, so that the sender can be prepended.
+    # Only a gateway may set a cost.
+    actions = [json.dumps(small_action(rng)[1] | {"tenant": TENANT, "cost": {}})[1:] for _ in range(5_000)]
 
     async def send(number, due):
         name, key, preferred = agents[number % AGENTS]
         neighbours = range(number % AGENTS % len(nodes), AGENTS, len(nodes))
         names = [name] + [agents[other][0] for other in rng.choices(neighbours, k=batch - 1)]
-        bodies = [
-            rng.choice(actions) | {"tenant": TENANT, "agent_id": name, "request_id": request_id(rng)} for name in names
-        ]
-        request = (f"{path}:batch", gateway_key, {"actions": bodies}) if batch > 1 else (path, key, bodies[0])
+        bodies = ",".join(
+            f'{{"agent_id":"{name}","request_id":"{request_id(rng)}",{rng.choice(actions)}' for name in names
+        )
+        request = (f"{path}:batch", gateway_key, f'{{"actions":[{bodies}]}}') if batch > 1 else (path, key, bodies)
         response = await call(preferred, "POST", *request, b'"verdict"', batch)
         results.append((due, preferred[0].region, response and time.time() - due))
 
@@ -139,7 +148,6 @@ async def send_load(nodes, agents, gateway_key, phase, seconds):
             if due > time.time():
                 await asyncio.sleep(due - time.time())
             group.create_task(send(number, due))
-    return results
 
 
 async def drive(directory, chaos, log, seconds):
@@ -156,15 +164,21 @@ async def drive(directory, chaos, log, seconds):
     assert time.monotonic() - ready < SETUP_S, "the cluster would stop before the load has ended"
 
     memory = []
+    results = {phase: [] for phase in PHASES}
 
     async def sample_memory():
         while True:
             memory.append([node.memory_mib() for node in nodes])
-            print(f"minute {len(memory) - 1}: {memory[-1]} MiB, host load {os.getloadavg()[0]:.1f}", file=sys.stderr)
+            recent = (results["peak"] or results["sustained"])[-10_000:]
+            slow = sum(latency is None or 1_000 * latency >= P95_MS_MAX for _, _, latency in recent)
+            failures = sum(len(node.failures) for node in nodes)
+            progress = f"{memory[-1]} MiB, {slow} of the last {len(recent)} requests slow, {failures} retries"
+            print(f"minute {len(memory) - 1}: {progress}", file=sys.stderr)
             await asyncio.sleep(60)
 
     sampler = asyncio.create_task(sample_memory())
-    results = {phase: await send_load(nodes, agents, gateway_key, phase, seconds[phase]) for phase in PHASES}
+    for phase in PHASES:
+        await send_load(nodes, agents, gateway_key, phase, seconds[phase], results[phase])
     sampler.cancel()
     memory.append([node.memory_mib() for node in nodes])
     return results, memory, [failure for node in nodes for failure in node.failures]
@@ -201,6 +215,8 @@ def main():
     defaults = [None, "60", "5", pathlib.Path(__file__).with_name("soak.toml")]
     binary, sustained, peak, plan = sys.argv[1:] + defaults[len(sys.argv) - 1 :]
     seconds = {"sustained": int(float(sustained) * 60), "peak": int(float(peak) * 60)}
+    # The pauses of the cycle collector would be measured as latency.
+    gc.disable()
     minutes = (SETUP_S + sum(seconds.values())) / 60
 
     with tempfile.TemporaryDirectory() as directory:
