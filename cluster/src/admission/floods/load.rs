@@ -75,8 +75,9 @@ struct Surge {
 #[derive(Debug, Clone, Copy)]
 struct BaseLatency {
     latency: Duration,
-    /// The rounds with decisions, and the congested rounds, since the tenant was at the minimum rate.
+    /// Number of rounds that contributed a latency sample.
     samples: u32,
+    /// Number of congested rounds since the tenant was last at the minimum rate.
     congested_rounds: u32,
 }
 
@@ -188,7 +189,8 @@ impl Load {
     }
 
     /// Returns `true` if the tenant is throttled, but got less than half of its rate in the last round.
-    /// A round without decisions shows nothing, because one large action can use several rounds' rate.
+    /// Returns `false` if nothing was decided, because a throttled tenant with large actions waits for
+    /// several rounds between them.
     fn is_below_limit(&self) -> bool {
         self.last.latency.is_some() && self.limit.is_some_and(|limit| self.last.rate < limit / 2)
     }
