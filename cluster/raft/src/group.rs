@@ -180,7 +180,6 @@ fn config(id: GroupId, timing: Timing) -> Arc<Config> {
         heartbeat_interval: timing.heartbeat_ms,
         election_timeout_min: timing.election_min_ms,
         election_timeout_max: timing.election_max_ms,
-        install_snapshot_timeout: 5_000,
         // Nethical triggers snapshots itself, based on the size of the log, and then purges the
         // entries that they cover.
         snapshot_policy: openraft::SnapshotPolicy::Never,
@@ -227,7 +226,10 @@ impl Group {
         let GroupParts { id, replica, timing, env, log, snapshot_store, machine } = parts;
         let (adapter, restored) = Adapter::open(machine, snapshot_store.clone()).await?;
         let checksum = adapter.checksum.subscribe();
-        let network = Network { transport: env.transport.clone(), clock: env.clock.clone(), group: id };
+        let own_log = log.clone();
+        let is_too_far_behind = Arc::new(move |matched| own_log.is_too_far_behind(matched));
+        let network =
+            Network { transport: env.transport.clone(), clock: env.clock.clone(), group: id, is_too_far_behind };
         let raft = Raft::new(replica.0, config(id, timing), network, log.clone(), adapter)
             .await
             .map_err(|error| Fault(format!("partition {id} failed to start: {error}")))?;

@@ -76,7 +76,7 @@ async fn start_leader(scope: Scope, followers: Arc<Followers>, disk: Arc<MemoryD
     let barrier: SealBarrier = Arc::new(|_| Box::pin(async { Ok(()) }));
     let snapshot_store = SnapshotStore::new(disk, clock.clone(), Arc::new(InlinePool), GROUP, barrier);
     let (adapter, _) = Adapter::open(Arc::new(Mutex::new(Stateless)), snapshot_store).await.expect("a new replica");
-    let network = Network { transport: followers, clock, group: GROUP };
+    let network = Network { transport: followers, clock, group: GROUP, is_too_far_behind: Arc::new(|_| false) };
 
     let raft = Raft::new(1, config(GROUP, Timing::default()), network, log, adapter).await.expect("it starts");
     let members: BTreeMap<u64, NodeId> = (1..=3).map(|id| (id, NodeId(id))).collect();

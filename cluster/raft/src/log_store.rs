@@ -32,6 +32,8 @@ const RING_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Maximum total size in bytes of the entries in one message to a follower. A single larger entry
 /// is sent by itself.
 pub(crate) const SENT_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
+/// Maximum number of WAL segments (1 GiB in total) that a group retains so that a replica can catch up.
+pub const HELD_SEGMENTS_MAX: u64 = 64;
 /// Number of entries read at a time for a follower. Large entries that do not fit into the message
 /// are read again for the next message.
 const READ_AT_ONCE: usize = 8;
@@ -115,6 +117,12 @@ impl LogStore {
     pub fn purged_index(&self) -> u64 {
         let pending = if probe::planted("pending-purge-ignored") { 0 } else { self.purging.load(Ordering::Acquire) };
         self.inner.lock().purged.map_or(0, |id| id.index).max(pending)
+    }
+
+    /// Returns `true` if a follower that has the entries up to `matched` delays a requested purge, and the
+    /// log has reached [`HELD_SEGMENTS_MAX`].
+    pub(crate) fn is_too_far_behind(&self, matched: u64) -> bool {
+        matched < self.purging.load(Ordering::Acquire) && self.pinned_segments() >= HELD_SEGMENTS_MAX
     }
 
     /// Returns the vote and the committed position, even if they are not yet durable.

@@ -24,7 +24,7 @@ use tokio::sync::Semaphore;
 use nethical_env::{Clock, Lane, Transport};
 use nethical_protocol::buggify;
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::limits::{ENTRIES_IN_FLIGHT_MAX, SNAPSHOT_CHUNK_BYTES};
+use nethical_protocol::limits::{ENTRIES_IN_FLIGHT_MAX, FRAME_BYTES_MAX, SNAPSHOT_CHUNK_BYTES};
 
 use super::codec::{
     self, AppendResponseV1, ChunkResponseV1, ChunkV1, CodecError, SnapshotMetaV1, TransferV1, VoteRequestV1,
@@ -36,21 +36,30 @@ use super::types::{Snapshot, SnapshotData, Types, Vote};
 /// Maximum number of in-flight appends from one group to one follower. An entry may need two
 /// appends: one that carries the entry, and an empty one that announces its commit.
 pub(super) const APPENDS_IN_FLIGHT_MAX: usize = 2 * ENTRIES_IN_FLIGHT_MAX;
-/// Maximum number of large appends in flight to one follower. The limit prevents a follower that is
-/// catching up from filling the transport's queue or receiving more than it can acknowledge in
-/// time.
-const LARGE_APPENDS_IN_FLIGHT_MAX: usize = 8;
-/// Large appends count as several appends towards the in-flight limit. An append takes one extra
-/// permit for each multiple of this many bytes.
-const APPEND_UNIT_BYTES: usize = 64 * 1024;
-/// Timeout for the response to an append. When it expires, the replication stream is abandoned.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum total size of the in-flight appends from one group to one follower. If more than four
+/// groups catch up at once, they can fill the transport's queue, and the rejected groups back off.
+const APPEND_BYTES_IN_FLIGHT_MAX: usize = 2 * FRAME_BYTES_MAX;
+/// Timeout for the response to an append. When it expires, the replication stream is abandoned. A call
+/// fails earlier if its connection is lost.
+///
+/// The timeout is long because an append waits behind the appends of all groups on the same ordered
+/// lane. The transport cannot withdraw abandoned appends, so after a premature timeout on a slow link,
+/// the resent appends would queue behind them and time out too. The follower would never catch up.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(120);
+/// Timeout for the response to a snapshot chunk. Chunks have the lowest priority on their connection.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Minimum timeout for the response to a heartbeat. It exceeds the 330 ms round trip between the
 /// most distant regions.
 ///
-/// openraft sends no heartbeat to a follower while the previous one is in flight. With a timeout as
-/// long as [`APPEND_TIMEOUT`], a single lost heartbeat could therefore cause an election.
+/// openraft sends no heartbeat to a follower while the previous one is in flight. With a long timeout,
+/// a single lost heartbeat could therefore cause an election.
 const HEARTBEAT_TIMEOUT_MIN: Duration = Duration::from_millis(400);
+
+/// Returns `true` if the log can no longer be kept for a follower that needs the entries after this index.
+///
+/// openraft postpones a purge for as long as a replication stream still has to send the entries. A follower
+/// that stays slower than the leader would therefore fill the leader's disk, unless its stream fails.
+pub type IsTooFarBehind = Arc<dyn Fn(u64) -> bool + Send + Sync>;
 
 /// Creates a [`Peer`] for each replica of a group.
 pub struct Network {
@@ -60,6 +69,8 @@ pub struct Network {
     pub clock: Arc<dyn Clock>,
     /// Id of the Raft group.
     pub group: GroupId,
+    /// Determines when replication to a slow follower must restart with a snapshot.
+    pub is_too_far_behind: IsTooFarBehind,
 }
 
 /// Connection to one replica.
@@ -70,11 +81,20 @@ pub struct Peer {
     target: u64,
     node: NodeId,
     lane: Lane,
+    is_too_far_behind: IsTooFarBehind,
 }
 
 impl Network {
     fn peer(&self, target: u64, node: NodeId, lane: Lane) -> Peer {
-        Peer { transport: self.transport.clone(), clock: self.clock.clone(), group: self.group.0, target, node, lane }
+        Peer {
+            transport: self.transport.clone(),
+            clock: self.clock.clone(),
+            group: self.group.0,
+            target,
+            node,
+            lane,
+            is_too_far_behind: self.is_too_far_behind.clone(),
+        }
     }
 }
 
@@ -102,11 +122,6 @@ impl From<CodecError> for RPCError<Types> {
     fn from(error: CodecError) -> Self {
         Self::Network(NetworkError::new(&error))
     }
-}
-
-/// Returns how many permits an append of this size takes from the limit on in-flight appends.
-fn places_of(append_bytes: usize) -> u32 {
-    (1 + append_bytes / APPEND_UNIT_BYTES).min(APPENDS_IN_FLIGHT_MAX / LARGE_APPENDS_IN_FLIGHT_MAX) as u32
 }
 
 fn absent() -> RPCError<Types> {
@@ -148,7 +163,6 @@ impl Peer {
         &self,
         vote: Vote,
         snapshot: Snapshot,
-        timeout: Duration,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let body = snapshot.snapshot;
         let meta = SnapshotMetaV1::from(&snapshot.meta);
@@ -167,7 +181,7 @@ impl Peer {
                 offset,
                 data: body[offset as usize..end].to_vec(),
             };
-            let answer = self.send_request(Lane::Bulk, codec::KIND_SNAPSHOT, chunk.to_bytes(), timeout).await?;
+            let answer = self.send_request(Lane::Bulk, codec::KIND_SNAPSHOT, chunk.to_bytes(), CHUNK_TIMEOUT).await?;
             let answer = ChunkResponseV1::from_bytes(&answer).map_err(|error| NetworkError::new(&error))?;
             match answer {
                 ChunkResponseV1::Continue(next) if next <= body.len() as u64 => offset = next,
@@ -205,22 +219,31 @@ impl RaftNetworkV2<Types> for Peer {
         let node = self.node;
         let lane = self.lane;
         let timeout = if lane == Lane::Pulse { option.hard_ttl().max(HEARTBEAT_TIMEOUT_MIN) } else { APPEND_TIMEOUT };
-        let window = Arc::new(Semaphore::new(APPENDS_IN_FLIGHT_MAX));
+        let is_too_far_behind = self.is_too_far_behind.clone();
+        let window = Arc::new(Semaphore::new(APPEND_BYTES_IN_FLIGHT_MAX));
         let answers = piggyback_commits(input, self.clock.clone())
             .then(move |request| {
                 let body = codec::encode_append(group, target, &request);
-                window.clone().acquire_many_owned(places_of(body.len())).map(move |places| (body, places))
+                let bytes = body.len().min(APPEND_BYTES_IN_FLIGHT_MAX) as u32;
+                window.clone().acquire_many_owned(bytes).map(move |permit| (body, permit))
             })
-            .map(move |(body, places)| {
+            .map(move |(body, permit)| {
                 transport.call(node, lane, codec::KIND_APPEND, body, timeout).map(move |answer| {
-                    drop(places);
+                    drop(permit);
                     answer
                 })
             })
             .buffered(APPENDS_IN_FLIGHT_MAX)
-            .map(|answer| {
-                let answer = answer.map_err(unreachable)?;
-                codec::decode_append_result(AppendResponseV1::from_bytes(&answer)?).ok_or_else(absent)
+            .map(move |answer| {
+                let response = AppendResponseV1::from_bytes(&answer.map_err(unreachable)?)?;
+                if let (Lane::Log, AppendResponseV1::Matched(Some(matched))) = (lane, &response)
+                    && is_too_far_behind(matched.index)
+                {
+                    return Err(unreachable(std::io::Error::other(
+                        "the follower is too slow to catch up from the log",
+                    )));
+                }
+                codec::decode_append_result(response).ok_or_else(absent)
             });
         Box::pin(async move { Ok(answers.boxed()) })
     }
@@ -246,12 +269,12 @@ impl RaftNetworkV2<Types> for Peer {
         vote: Vote,
         snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            done = self.send_chunks(vote, snapshot, option.soft_ttl()) => done,
+            done = self.send_chunks(vote, snapshot) => done,
         }
     }
 
@@ -270,12 +293,73 @@ impl RaftNetworkV2<Types> for Peer {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use std::collections::BTreeMap;
 
-    #[test]
-    fn many_small_appends_are_in_flight_and_few_large_ones() {
-        let in_flight =
-            [0, 10_000, 128 * 1024, 2 * 1024 * 1024].map(|bytes| APPENDS_IN_FLIGHT_MAX / places_of(bytes) as usize);
-        assert_eq!(in_flight, [64, 64, 21, 8]);
+    use parking_lot::Mutex;
+
+    use nethical_env::{RealClock, Service, TransportError};
+
+    use super::*;
+    use crate::types::{Entry, EntryPayload, Payload, log_id, vote};
+
+    /// An ordered link of 2 Mbit/s to a follower that accepts every append.
+    struct SlowLink {
+        clock: Arc<dyn Clock>,
+        busy_until: Mutex<Duration>,
+    }
+
+    impl Transport for SlowLink {
+        fn call(
+            &self,
+            to: NodeId,
+            _: Lane,
+            _: u16,
+            body: Bytes,
+            timeout: Duration,
+        ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
+            let now = self.clock.now();
+            let mut busy_until = self.busy_until.lock();
+            *busy_until = now.max(*busy_until) + Duration::from_micros(4 * body.len() as u64);
+            let delay = *busy_until - now;
+            let (_, _, request) = codec::decode_append(&body).expect("a valid append");
+            let last = request.entries.last().map(|entry| entry.log_id.into());
+            let response = (delay <= timeout).then(|| AppendResponseV1::Matched(last).to_bytes());
+            let response = response.ok_or(TransportError::Lost { to, why: "deadline exceeded".to_owned() });
+            self.clock.sleep(delay.min(timeout)).map(move |()| response).boxed()
+        }
+
+        fn serve(&self, _: Arc<dyn Service>) {}
+
+        fn set_members(&self, _: &BTreeMap<NodeId, String>) {}
+
+        fn set_cluster_id(&self, _: [u8; 32]) {}
+    }
+
+    /// Sends 100 appends over a slow link, and returns how many are acknowledged before the first error.
+    async fn acknowledged(entry_bytes: usize, is_too_far_behind: IsTooFarBehind) -> usize {
+        let clock: Arc<dyn Clock> = Arc::new(RealClock::new());
+        let transport = Arc::new(SlowLink { clock: clock.clone(), busy_until: Mutex::default() });
+        let network = Network { transport, clock, group: GroupId(2), is_too_far_behind };
+        let mut peer = network.peer(2, NodeId(2), Lane::Log);
+        let payload = Payload(vec![0; entry_bytes].into());
+        let appends = futures::stream::iter(1..=100).map(move |index| AppendEntriesRequest {
+            vote: vote(1, 1, true),
+            prev_log_id: Some(log_id(1, index - 1)),
+            entries: vec![Entry { log_id: log_id(1, index), payload: EntryPayload::Normal(payload.clone()) }],
+            leader_commit: None,
+        });
+        let responses = peer.stream_append(appends, RPCOption::new(APPEND_TIMEOUT)).await.expect("a stream");
+        responses.take_while(|response| std::future::ready(response.is_ok())).count().await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_catches_up_over_a_slow_link() {
+        assert_eq!(acknowledged(40_000, Arc::new(|_| false)).await, 100);
+        assert_eq!(acknowledged(1_000_000, Arc::new(|_| false)).await, 100);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_stream_fails_when_the_log_can_no_longer_be_kept_for_the_follower() {
+        assert_eq!(acknowledged(40_000, Arc::new(|matched| matched >= 30)).await, 29);
     }
 }

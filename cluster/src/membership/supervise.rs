@@ -12,6 +12,7 @@ use nethical_protocol::limits::{SNAPSHOT_LOG_BYTES, WAL_PINNED_SEGMENTS_MAX};
 use nethical_protocol::version::ClusterVersion;
 use nethical_protocol::{buggify, probe};
 use nethical_raft::group::{Group, Progress};
+use nethical_raft::log_store::HELD_SEGMENTS_MAX;
 
 use crate::membership::Membership;
 use crate::membership::leadership::LeadershipRound;
@@ -25,9 +26,6 @@ const KEPT_ENTRIES: u64 = 256;
 /// `SNAPSHOT_LOG_BYTES`. Its log grows slowly, and its last snapshot may contain keys and personal
 /// data that have since been cleared.
 const CONTROL_SNAPSHOT_ENTRIES: u64 = 256;
-/// Maximum number of WAL segments (1 GiB in total) that a group retains so that a learner can catch
-/// up.
-const HELD_SEGMENTS_MAX: u64 = 64;
 /// Maximum number of WAL segments (128 MiB in total) that a Raft group retains because their
 /// entries have not been backed up yet.
 const BACKUP_SEGMENTS_MAX: u64 = 8;
