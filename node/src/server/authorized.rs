@@ -5,6 +5,7 @@
 //! through the same admission control.
 
 use std::net::IpAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -115,15 +116,23 @@ impl Authorized {
     /// refusal is recorded under `request_id`.
     pub async fn run<T>(&self, request_id: &str, work: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
         let mut meter = CpuMeter { request: self, used: Duration::ZERO, is_refused: false };
-        // The frames of a QUIC stream must be processed in order, whereas concurrent HTTP requests
-        // are unordered.
-        let is_ordered = self.origin.listener == "quic";
-        let outcome = self.admission.cpu.measure(&self.account, &mut meter.used, is_ordered, work).await;
+        let outcome = self.admission.cpu.measure(&self.account, &mut meter.used, self.is_ordered(), work).await;
         if let Err(problem) = &outcome {
             meter.is_refused = problem.code.class() == Class::Refused && problem.code != Code::DenialRepeated;
             self.trace(problem, request_id, "", "");
         }
         outcome
+    }
+
+    /// Runs `work`, which parses a request of `bytes` bytes in its first poll. The large requests of a
+    /// throttled caller are parsed outside the worker threads (see [`cpu`]).
+    pub fn parse<T>(&self, bytes: usize, work: Pin<&mut impl Future<Output = T>>) -> impl Future<Output = T> {
+        self.admission.cpu.parse(&self.account, bytes, self.is_ordered(), work)
+    }
+
+    /// The frames of a QUIC stream must be processed in order, whereas concurrent HTTP requests are unordered.
+    fn is_ordered(&self) -> bool {
+        self.origin.listener == "quic"
     }
 
     /// Charges the caller for the CPU time of sending a response of `bytes` bytes. This is a

@@ -24,24 +24,29 @@
 //! request's future. For example, parsing a large body blocks a Tokio worker thread for tens of
 //! milliseconds. If that thread was also running Tokio's I/O driver, network I/O stalls too.
 //!
-//! To prevent such stalls, the requests of an *isolated* credential are polled outside the worker
-//! threads. A credential is isolated if it recently caused a long poll, and is also throttled or
-//! close to its CPU limit. Together, the HTTP requests of isolated credentials may use at most half
-//! of the cores. Additional requests wait in a queue.
+//! To prevent such stalls, some polls are *isolated*: they run outside the worker threads. Together,
+//! the isolated polls of HTTP requests may use at most half of the cores, and further ones wait in a
+//! queue. The following polls are isolated:
+//!
+//! - For an agent that is throttled or close to its CPU limit, the poll that parses a large request.
+//!   Other polls are not, because a legitimate tenant can have tens of thousands per second. This also
+//!   leaves out decompression, and small requests that expand, such as AuthZEN batches.
+//! - For any other caller that is close to its CPU limit, every poll. Its expensive requests, such as
+//!   audit queries, cannot be recognised by their size.
 
+use std::future::poll_fn;
 use std::net::IpAddr;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
-use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 
 use nethical_cluster::admission::floods::Floods;
-use nethical_env::Clock;
 use nethical_env::rate_limit::RateLimiter;
+use nethical_env::{Clock, block_in_place};
 use nethical_protocol::control::caller::{Caller, Permission, Role};
 use nethical_protocol::error::{Code, Problem};
 
@@ -76,22 +81,18 @@ const TRANSFER: Duration = Duration::from_micros(50);
 /// Estimated additional CPU time per response byte, in nanoseconds. At this rate, sending 2 Gbit/s
 /// counts as one core.
 const TRANSFER_BYTE_NS: u64 = 4;
-/// A poll that uses more CPU time than this counts as long, because it noticeably delays other
-/// tasks.
-const LONG_POLL: Duration = Duration::from_millis(1);
-/// How long the limiter remembers that a credential caused a long poll. This must be longer than
-/// the pause between two requests of a throttled caller, or the caller's next request would not be
-/// isolated.
-const LONG_POLL_KEPT: Duration = Duration::from_secs(30);
+/// The size of an agent's smallest request that can be isolated. The costliest JSON of this size takes
+/// about a millisecond to parse.
+///
+/// Each isolation moves a worker to another thread. Tokio starts a new thread if the previous one has
+/// not run yet, so isolating short polls on a busy node would create hundreds of threads, each with
+/// its own allocator heap.
+const ISOLATED_BYTES_MIN: usize = 32 * 1024;
 
 /// Tracks and limits the CPU time of all callers on a node.
 pub struct CpuLimiter {
     accounts: RateLimiter<Arc<str>>,
-    /// Remembers which credentials recently caused a long poll. The rate limiter only serves as a
-    /// set with expiring entries: a credential is in the set while the limiter reports a delay for
-    /// it.
-    long_polls: RateLimiter<Arc<str>>,
-    /// Limits how many polls of isolated credentials run concurrently.
+    /// Limits how many isolated requests are parsed concurrently.
     cores: Semaphore,
     floods: Arc<Floods>,
     clock: Arc<dyn Clock>,
@@ -106,8 +107,7 @@ pub struct Account {
     /// are never throttled: callers with the root role, and anonymous callers of a development
     /// cluster.
     keys: Option<[Arc<str>; 2]>,
-    /// Whether the caller may request decisions. Only such callers are isolated when their tenant
-    /// is throttled for overloading the cluster.
+    /// Whether the caller may request decisions.
     is_agent: bool,
 }
 
@@ -133,8 +133,7 @@ impl CpuLimiter {
     pub fn new(floods: Arc<Floods>, clock: Arc<dyn Clock>) -> Self {
         let cores = Semaphore::new(std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).max(1)));
         let accounts = RateLimiter::new(TOLERANCE).with_delay_max(DELAY_MAX);
-        let long_polls = RateLimiter::default().with_delay_max(LONG_POLL_KEPT);
-        Self { accounts, long_polls, cores, floods, clock }
+        Self { accounts, cores, floods, clock }
     }
 
     /// Waits until the account has CPU time available.
@@ -164,10 +163,10 @@ impl CpuLimiter {
 
     /// Runs the request `work`, and adds the CPU time of each poll to `used`.
     ///
-    /// If the credential is isolated, each poll first waits for a permit to use a core. Setting
-    /// `is_ordered` skips this wait. Use it for requests that must be processed in order, because a
-    /// later request could otherwise overtake a waiting one. A waiting request could also receive
-    /// the permit while no task is polling it, which would keep the permit from other requests.
+    /// An isolated poll first waits for a permit to use a core. Setting `is_ordered` skips this wait.
+    /// Use it for requests that must be processed in order, because a later request could otherwise
+    /// overtake a waiting one. A waiting request could also receive the permit while no task is polling
+    /// it, which would keep the permit from other requests.
     pub async fn measure<T>(
         &self,
         account: &Account,
@@ -178,22 +177,21 @@ impl CpuLimiter {
         let mut work = pin!(work);
         // This caller is never charged, so skip the measurement. Each read of the thread's CPU
         // clock would cost a system call.
-        let Some([credential, _]) = &account.keys else { return work.await };
-        loop {
-            let is_isolated = self.is_isolated(account);
-            let core = if is_isolated && !is_ordered { self.cores.acquire().await.ok() } else { None };
+        if account.keys.is_none() {
+            return work.await;
+        }
+        let mut measured = poll_fn(|context| {
             let before = thread_time();
-            let polled = std::future::poll_fn(|context| match is_isolated {
-                true => Poll::Ready(tokio::task::block_in_place(|| work.as_mut().poll(context))),
-                false => Poll::Ready(work.as_mut().poll(context)),
-            })
-            .await;
-            let took = thread_time().saturating_sub(before);
-            drop(core);
-            *used += took;
-            if took > LONG_POLL {
-                self.long_polls.charge(credential.clone(), LONG_POLL_KEPT, self.clock.now());
-            }
+            let polled = work.as_mut().poll(context);
+            *used += thread_time().saturating_sub(before);
+            polled
+        });
+        loop {
+            let polled = if !account.is_agent && self.is_near_limit(account) {
+                self.poll_isolated(is_ordered, Pin::new(&mut measured)).await
+            } else {
+                futures::poll!(&mut measured)
+            };
             match polled {
                 Poll::Ready(output) => return output,
                 Poll::Pending => futures::pending!(),
@@ -201,20 +199,35 @@ impl CpuLimiter {
         }
     }
 
-    /// Returns `true` if the account's requests must be polled outside the worker threads.
-    ///
-    /// This is the case if the credential recently caused a long poll and one of these conditions
-    /// is true:
-    ///
-    /// - The credential belongs to an agent whose tenant is being throttled.
-    /// - The account has used half of its [`TOLERANCE`], and another tenant is active.
-    fn is_isolated(&self, account: &Account) -> bool {
-        let (Some(keys), now) = (&account.keys, self.clock.now()) else { return false };
+    /// Runs `work`, which parses a request of `bytes` bytes in its first poll, and isolates that poll if
+    /// necessary. See [`Self::measure`] for `is_ordered`.
+    pub async fn parse<T>(
+        &self,
+        account: &Account,
+        bytes: usize,
+        is_ordered: bool,
+        mut work: Pin<&mut impl Future<Output = T>>,
+    ) -> T {
+        let is_isolated = account.is_agent
+            && account.keys.is_some()
+            && bytes >= ISOLATED_BYTES_MIN
+            && (self.floods.rate(&account.holder).is_some() || self.is_near_limit(account));
+        if is_isolated && let Poll::Ready(output) = self.poll_isolated(is_ordered, work.as_mut()).await {
+            return output;
+        }
+        work.await
+    }
+
+    async fn poll_isolated<T>(&self, is_ordered: bool, mut work: Pin<&mut impl Future<Output = T>>) -> Poll<T> {
+        let _core = if is_ordered { None } else { self.cores.acquire().await.ok() };
+        poll_fn(|context| Poll::Ready(block_in_place(|| work.as_mut().poll(context)))).await
+    }
+
+    /// Returns `true` if the account has used half of its [`TOLERANCE`], and another tenant is active.
+    fn is_near_limit(&self, account: &Account) -> bool {
+        let now = self.clock.now();
         let is_short = |key: &Arc<str>| self.accounts.delay(key, now.saturating_sub(TOLERANCE / 2)).is_some();
-        self.long_polls.delay(&keys[0], now).is_some()
-            && ((account.is_agent && self.floods.rate(&account.holder).is_some())
-                || (keys.iter().any(is_short) && self.floods.has_neighbours(&account.holder, now)))
-            && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread
+        account.keys.iter().flatten().any(is_short) && self.floods.has_neighbours(&account.holder, now)
     }
 
     /// Charges the CPU time `used` by a request, minus the free allowance for its actions. `weight`
@@ -248,6 +261,7 @@ fn thread_time() -> Duration {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
+    use tokio::runtime::Handle;
 
     use nethical_env::clock::RealClock;
 
@@ -292,51 +306,65 @@ mod tests {
         assert!(limiter.delay(&account).is_some());
     }
 
-    async fn long_poll(limiter: &CpuLimiter, account: &Account) {
-        let mut used = Duration::ZERO;
-        let begun = thread_time();
-        let work = async {
-            while thread_time() < begun + 10 * LONG_POLL {
-                std::hint::spin_loop();
-            }
-        };
-        limiter.measure(account, &mut used, false, work).await;
+    /// Returns a limiter, and an account that has used most of its CPU time.
+    fn near_limit(role: Role) -> (CpuLimiter, Account) {
+        let limiter = limiter_beside("quiet");
+        let account = account("a", role, "noisy");
+        assert!(!limiter.is_near_limit(&account));
+        limiter.charge(&account, 900 * MS, 0, true);
+        (limiter, account)
+    }
+
+    fn take_all_cores(limiter: &CpuLimiter) -> impl Sized {
+        std::iter::from_fn(|| limiter.cores.try_acquire().ok()).collect::<Vec<_>>()
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn other_tasks_run_during_the_poll_of_an_isolated_credential() {
+    async fn other_tasks_run_while_an_isolated_request_is_parsed() {
         let request = async {
-            let limiter = limiter_beside("quiet");
-            let account = account("a", Role::Agent, "noisy");
-            long_poll(&limiter, &account).await;
-            assert!(!limiter.is_isolated(&account), "long polls within the caller's share are allowed");
-            limiter.charge(&account, 900 * MS, 0, true);
-            let blocking = async {
+            let (limiter, account) = near_limit(Role::Agent);
+            let blocking = pin!(async {
                 let (sender, receiver) = std::sync::mpsc::sync_channel(1);
                 Handle::current().spawn(async move { sender.send(()) });
                 receiver.recv_timeout(Duration::from_secs(5))
-            };
-            let mut used = Duration::ZERO;
-            limiter.measure(&account, &mut used, false, blocking).await
+            });
+            limiter.parse(&account, ISOLATED_BYTES_MIN, false, blocking).await
         };
         assert_eq!(Handle::current().spawn(request).await.expect("it does not panic"), Ok(()));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn an_isolated_request_waits_for_a_core_unless_it_could_be_overtaken() {
-        let limiter = limiter_beside("quiet");
-        let account = account("a", Role::Agent, "noisy");
-        long_poll(&limiter, &account).await;
-        limiter.charge(&account, 900 * MS, 0, true);
-        let held: Vec<_> = std::iter::from_fn(|| limiter.cores.try_acquire().ok()).collect();
-        let runs = |is_ordered| {
-            let mut used = Duration::ZERO;
-            let polled = limiter.measure(&account, &mut used, is_ordered, async {}).now_or_never();
-            polled.is_some()
-        };
-        assert!(runs(true) && !runs(false));
+    async fn a_request_waits_for_a_core_unless_it_is_small_or_could_be_overtaken() {
+        let (limiter, account) = near_limit(Role::Agent);
+        let runs = |bytes, is_ordered| limiter.parse(&account, bytes, is_ordered, pin!(async {})).now_or_never();
+        let held = take_all_cores(&limiter);
+        assert!(runs(ISOLATED_BYTES_MIN - 1, false).is_some() && runs(ISOLATED_BYTES_MIN, true).is_some());
+        assert!(runs(ISOLATED_BYTES_MIN, false).is_none());
         drop(held);
-        assert!(runs(false));
+        assert!(runs(ISOLATED_BYTES_MIN, false).is_some());
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn only_the_first_poll_of_a_request_is_isolated() {
+        let (limiter, account) = near_limit(Role::Agent);
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        let receiver = pin!(receiver);
+        let mut request = pin!(limiter.parse(&account, ISOLATED_BYTES_MIN, false, receiver));
+        assert!(futures::poll!(&mut request).is_pending());
+
+        let _held = take_all_cores(&limiter);
+        assert_eq!(sender.send(7), Ok(()));
+        assert_eq!(request.now_or_never(), Some(Ok(7)));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn every_poll_of_an_operator_near_the_limit_is_isolated() {
+        for (role, is_isolated) in [(Role::Operator, true), (Role::Agent, false)] {
+            let (limiter, account) = near_limit(role);
+            let _held = take_all_cores(&limiter);
+            let mut used = Duration::ZERO;
+            assert_eq!(limiter.measure(&account, &mut used, false, async {}).now_or_never().is_none(), is_isolated);
+        }
     }
 
     #[test]

@@ -14,6 +14,7 @@
 //! an empty response, and attaches the error to that response as an extension.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -214,7 +215,7 @@ async fn buffered(response: Response) -> Result<Response, Problem> {
 
 async fn read(admitted: Admitted, request: Request) -> Handled {
     let routed = admitted.routed.clone();
-    let caller = admitted.api.caller.clone();
+    let api = admitted.api.clone();
     let Routed { server, route, .. } = &*routed;
     let (parts, body) = request.into_parts();
     let mut bytes = Vec::new();
@@ -232,18 +233,20 @@ async fn read(admitted: Admitted, request: Request) -> Handled {
         check_head(&parts.headers, bytes_max)?;
         let timeout = server.options.body_wait;
         let late = |_| malformed(format!("the request body was not received within {} ms", timeout.as_millis()));
-        let collected = collect(body, bytes_max, server, &caller, &mut memory);
+        let collected = collect(body, bytes_max, server, &api.caller, &mut memory);
         bytes = tokio::time::timeout(timeout, collected).await.map_err(late)??;
         // Wait again until the caller has CPU time available. Otherwise many requests that were
         // admitted together would all be parsed at once.
-        admitted.api.throttle().await?;
+        api.throttle().await?;
     }
     // Mark the connection as busy only now that the complete request has arrived. While the client
     // is still sending, the connection counts as idle.
     let _work = parts.extensions.get::<Link>().map(|link| link.permit.work());
     let is_bulk_read = route.permission == Some(Permission::Read) || route.name == GetStatus::ROUTE.name;
-    let _turn = if is_bulk_read { Some(server.admission.admit_read(&caller).await?) } else { None };
-    routed.handle(Call::new(admitted, parts, bytes).await?).await
+    let _turn = if is_bulk_read { Some(server.admission.admit_read(&api.caller).await?) } else { None };
+    let body_bytes = bytes.len();
+    let handled = pin!(async { routed.handle(Call::new(admitted, parts, bytes).await?).await });
+    api.parse(body_bytes, handled).await
 }
 
 /// Returns the maximum size of a request body in bytes. The routes that SDKs and hooks send

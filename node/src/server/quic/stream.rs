@@ -5,6 +5,7 @@
 //! actions stay in order.
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -180,7 +181,8 @@ async fn answer(api: Authorized, frame: Frame, early: Option<Result<Vec<u8>, Pro
         }
     };
     let span = if frame.kind == KIND_DECIDE { traces::request(&Default::default()) } else { Span::none() };
-    let bytes = match api.run("", work).instrument(span).await {
+    let outcome = api.run("", api.parse(frame.body.len(), pin!(work))).instrument(span).await;
+    let bytes = match outcome {
         Ok((kind, body)) => encoded(kind, frame.number, &body),
         Err(problem) => problem_frame(frame.number, &problem),
     };
