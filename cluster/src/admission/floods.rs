@@ -44,8 +44,8 @@ message! {
     struct LoadReportV1 {
         /// Whether the node's threads were busy for a large part of the last round.
         pub is_saturated: bool,
-        /// The load of the heaviest unthrottled tenant in the last round, measured as the mean
-        /// total weight of its actions in flight.
+        /// The load of the heaviest tenant in the last round, measured as the mean total weight of
+        /// its actions in flight. Actions that wait for a throttled tenant's turn are excluded.
         pub heaviest: u64,
         /// The tenants that are flooding the node.
         pub floods: Vec<FloodV1>,

@@ -46,8 +46,7 @@ pub(super) struct ClusterLoad<'a> {
     /// The flood report about this tenant, or `None` if no node has reported one.
     pub(super) flood: Option<&'a FloodV1>,
     pub(super) has_neighbours: bool,
-    /// The load of the heaviest unthrottled tenant on any node, measured as the mean total weight
-    /// of its actions in flight.
+    /// The highest [pressure](Load::pressure) of any tenant on any node.
     pub(super) heaviest: u64,
 }
 
@@ -195,11 +194,9 @@ impl Load {
         self.last.latency.is_some() && self.limit.is_some_and(|limit| self.last.rate < limit / 2)
     }
 
-    /// Returns `true` if most of the tenant's actions in flight are waiting in the listener. By Little's
-    /// law, the number that the cluster is processing is the throughput multiplied by the latency.
+    /// Returns `true` if most of the tenant's actions in flight are waiting in the listener.
     fn has_backlog(&self) -> bool {
-        let in_progress = self.last.rate * self.last.latency.unwrap_or_default().as_micros() as u64 / 1_000_000;
-        self.last.mean >= 2 * in_progress + HEAVY
+        self.last.mean >= 2 * self.last.in_progress() + HEAVY
     }
 
     /// Extends or ends the current surge. `is_reported` is set if any node reports the tenant's flood.
@@ -233,9 +230,11 @@ impl Load {
     }
 
     /// Returns the mean weight that the cluster was processing for this tenant in the last round.
-    /// The result is 0 for a throttled tenant, because its actions wait at the listener.
+    ///
+    /// A throttled tenant counts without its backlog, but it does count. Otherwise, a small tenant would
+    /// be the heaviest and become a flood too, and the real flood would be released for lack of neighbours.
     pub(super) fn pressure(&self) -> u64 {
-        if self.limit.is_some() { 0 } else { self.last.mean }
+        if self.limit.is_some() { self.last.in_progress() } else { self.last.mean }
     }
 
     /// Returns a flood report if the tenant is flooding and has recently put heavy load on this
@@ -259,6 +258,14 @@ impl Load {
 
     pub(super) fn is_forgotten(&self, now: Duration) -> bool {
         self.open.0 == 0 && now > self.stays_until + IDLE_MAX
+    }
+}
+
+impl Round {
+    /// Returns the mean weight of the actions that had left the listener's queue. By Little's law, it is the
+    /// throughput multiplied by the latency.
+    fn in_progress(&self) -> u64 {
+        self.rate * self.latency.unwrap_or_default().as_micros() as u64 / 1_000_000
     }
 }
 

@@ -119,6 +119,18 @@ fn a_tenant_queued_behind_a_larger_flood_is_not_throttled() {
 }
 
 #[test]
+fn a_tenant_queued_behind_a_throttled_flood_does_not_become_a_flood() {
+    let mut flooded = Fixture { latency: FAR, ..Fixture::beside(&["shop"]) };
+    assert!(flooded.run(40, Flood).is_some());
+
+    // The small tenant uses another node, and the cluster is still saturated.
+    let mut quiet = Fixture { latency: FAR, ..Fixture::beside(&[]) };
+    quiet.other = LoadReportV1 { is_saturated: true, floods: Vec::new(), ..flooded.floods.load_report(flooded.now) };
+    quiet.run(40, Steady(64));
+    assert_eq!(quiet.floods.load_report(quiet.now).modest, ["bulk"], "without a neighbour, the flood is released");
+}
+
+#[test]
 fn a_steady_tenant_catches_up_after_a_failover() {
     for latency in [NEAR, FAR] {
         let mut node = Fixture { latency, ..Fixture::beside(&["shop"]) };
