@@ -15,6 +15,8 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use tokio::sync::Semaphore;
+use tokio::task::{JoinError, JoinSet};
 
 use nethical_env::{Disk, File, LOG_BLOCK_BYTES};
 
@@ -25,6 +27,10 @@ mod direct;
 const FILE_MODE: u32 = 0o600;
 /// Permissions of directories.
 const DIRECTORY_MODE: u32 = 0o700;
+/// Maximum number of concurrent reads from one disk. Each retried action reads its audit record, so a
+/// burst of retries could otherwise start hundreds of threads. Tokio then uses all of them in turn, so
+/// they never exit, and each keeps its own allocator heap.
+const READS_MAX: usize = 8;
 
 /// Returns a builder for directories that only their owner can access.
 fn private() -> fs::DirBuilder {
@@ -71,6 +77,7 @@ fn with_spare_capacity<T>(reserve: &Reserve, work: impl Fn() -> io::Result<T>) -
 pub struct RealDisk {
     root: Arc<Path>,
     reserve: Reserve,
+    reads: Arc<Semaphore>,
 }
 
 impl RealDisk {
@@ -82,7 +89,7 @@ impl RealDisk {
         if let Err(error) = fs::set_permissions(&root, fs::Permissions::from_mode(DIRECTORY_MODE)) {
             tracing::warn!(%error, directory = %root.display(), "cannot make the data directory private to this user");
         }
-        Ok(Self { root: root.into(), reserve: None })
+        Ok(Self { root: root.into(), reserve: None, reads: Arc::new(Semaphore::new(READS_MAX)) })
     }
 
     /// Uses the named file in the data directory as a space reserve. The file is shrunk whenever an
@@ -138,14 +145,14 @@ pub struct DirectoryLock {
 
 /// Runs long work on blocking threads, by default at most two jobs at a time.
 pub struct RealBlockingPool {
-    permits: Arc<tokio::sync::Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl RealBlockingPool {
     /// Creates a pool that runs at most `jobs_max` jobs at a time. Further jobs wait in arrival
     /// order.
     pub fn new(jobs_max: usize) -> Self {
-        Self { permits: Arc::new(tokio::sync::Semaphore::new(jobs_max)) }
+        Self { permits: Arc::new(Semaphore::new(jobs_max)) }
     }
 }
 
@@ -173,7 +180,11 @@ impl nethical_env::BlockingPool for RealBlockingPool {
 /// calling task is dropped with the runtime. Returning an error instead would make the shutdown
 /// look like a disk failure.
 pub(super) async fn unblock<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    match tokio::task::spawn_blocking(work).await {
+    result_of(tokio::task::spawn_blocking(work).await).await
+}
+
+async fn result_of<T>(joined: Result<io::Result<T>, JoinError>) -> io::Result<T> {
+    match joined {
         Ok(result) => result,
         Err(error) if error.is_cancelled() => std::future::pending().await,
         Err(error) => Err(io::Error::other(format!("a disk operation did not complete: {error}"))),
@@ -226,13 +237,16 @@ fn list_files(path: &Path) -> io::Result<Vec<String>> {
 impl Disk for RealDisk {
     fn open(&self, path: &str, create: bool) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
         let reserve = self.reserve.clone();
-        self.unblock(path, move |path| Ok(Arc::new(RealFile::open(&path, create, reserve)?) as Arc<dyn File>))
+        let reads = self.reads.clone();
+        self.unblock(path, move |path| Ok(Arc::new(RealFile::open(&path, create, reserve, reads)?) as Arc<dyn File>))
     }
 
     fn open_log(&self, path: &str, create: bool) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
         let reserve = self.reserve.clone();
+        // Replication must not wait behind the reads of audit queries.
+        let reads = Arc::new(Semaphore::new(READS_MAX));
         self.unblock(path, move |path| {
-            let cached = RealFile::open(&path, create, reserve)?;
+            let cached = RealFile::open(&path, create, reserve, reads)?;
             Ok(match nethical_platform::open_direct(&path, LOG_BLOCK_BYTES as u32)? {
                 Some(direct) => Arc::new(direct::DirectFile::new(cached, direct)) as Arc<dyn File>,
                 None => Arc::new(cached),
@@ -278,12 +292,14 @@ const ZEROS_SYNCED_BYTES: u64 = 16 * ZEROS_BYTES;
 struct RealFile {
     file: Arc<fs::File>,
     reserve: Reserve,
+    /// Limits the concurrent reads. All files of a disk share it, except those of the write-ahead log.
+    reads: Arc<Semaphore>,
 }
 
 impl RealFile {
-    fn open(path: &Path, create: bool, reserve: Reserve) -> io::Result<Self> {
+    fn open(path: &Path, create: bool, reserve: Reserve, reads: Arc<Semaphore>) -> io::Result<Self> {
         let open = || fs::OpenOptions::new().read(true).write(true).create(create).mode(FILE_MODE).open(path);
-        Ok(Self { file: Arc::new(with_spare_capacity(&reserve, open)?), reserve })
+        Ok(Self { file: Arc::new(with_spare_capacity(&reserve, open)?), reserve, reads })
     }
 
     fn unblock<T: Send + 'static>(
@@ -319,7 +335,23 @@ impl File for RealFile {
     }
 
     fn read_at(&self, at: u64, length: usize) -> BoxFuture<'static, io::Result<Bytes>> {
-        self.unblock(move |file| read_fully(file, at, length))
+        let reads = self.reads.clone();
+        let file = self.file.clone();
+        let read = async move {
+            // The permit moves to the thread, because a read continues if its future is dropped.
+            let permit = reads.acquire_owned().await;
+            unblock(move || {
+                let _permit = permit;
+                read_fully(&file, at, length)
+            })
+            .await
+        };
+        // A caller that stops polling its read must not keep a permit from other callers, so the wait has its
+        // own task. Dropping the set cancels that task.
+        Box::pin(async move {
+            let mut tasks = JoinSet::from_iter([read]);
+            result_of(tasks.join_next().await.expect("the set has a task")).await
+        })
     }
 
     fn write_at(&self, at: u64, data: Bytes) -> BoxFuture<'static, io::Result<()>> {
@@ -369,6 +401,8 @@ impl File for RealFile {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use futures::FutureExt;
 
     use super::*;
@@ -396,6 +430,36 @@ mod tests {
         disk.remove("a/two").await.unwrap();
         assert!(disk.open("a/two", false).await.is_err());
         assert_eq!(disk.list("missing").await.unwrap(), Vec::<String>::new());
+    }
+
+    #[test]
+    fn a_burst_of_reads_starts_few_threads() {
+        const LENGTH: usize = 2 * 1024 * 1024;
+        let threads = Arc::new(AtomicUsize::new(0));
+        let started = threads.clone();
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        builder.on_thread_start(move || _ = started.fetch_add(1, Ordering::Relaxed));
+
+        builder.build().unwrap().block_on(async {
+            let directory = tempfile::tempdir().unwrap();
+            let file = RealDisk::new(directory.path()).unwrap().open("file", true).await.unwrap();
+            file.set_len(LENGTH as u64).await.unwrap();
+            let reads = (0..400).map(|_| file.read_at(0, LENGTH).map(|read| read.unwrap().len()));
+            assert_eq!(futures::future::join_all(reads).await, [LENGTH; 400]);
+        });
+        // A thread releases its permit shortly before Tokio can reuse it, so there are some more threads.
+        assert!(threads.load(Ordering::Relaxed) <= 4 * READS_MAX, "{threads:?} threads");
+    }
+
+    #[tokio::test]
+    async fn reads_that_are_no_longer_polled_do_not_block_other_reads() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = RealDisk::new(directory.path()).unwrap().open("file", true).await.unwrap();
+        let mut parked: Vec<_> = (0..100 * READS_MAX).map(|_| file.read_at(0, 1)).collect();
+        parked.retain_mut(|read| read.now_or_never().is_none());
+
+        let read = tokio::time::timeout(std::time::Duration::from_secs(30), file.read_at(0, 1));
+        assert!(read.await.is_ok());
     }
 
     #[tokio::test]
