@@ -50,12 +50,13 @@ pub async fn judge(
         let due = (since + ROUND).max(clock.now());
         clock.sleep(due.saturating_sub(clock.now())).await;
         let now = clock.now();
-        record_scheduling_delay(now.saturating_sub(due));
+        let scheduling_delay = now.saturating_sub(due);
+        record_scheduling_delay(scheduling_delay);
 
         let before = std::mem::replace(&mut worked, busy());
         let is_saturated = worked.saturating_sub(before) * 100 >= (now - since) * SATURATED_PERCENT;
-        let load_reports =
-            if floods.measure(since, now, is_saturated) { load_reports(&admission).await } else { Vec::new() };
+        let needs_reports = floods.measure(since, now, is_saturated, scheduling_delay);
+        let load_reports = if needs_reports { load_reports(&admission).await } else { Vec::new() };
         let judged = floods.judge(&load_reports, percent);
         report(&slowed, &judged);
         since = now;

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use load::Load;
+use load::{ClusterLoad, Load};
 use parking_lot::Mutex;
 
 use nethical_protocol::action::Action;
@@ -44,6 +44,9 @@ message! {
     struct LoadReportV1 {
         /// Whether the node's threads were busy for a large part of the last round.
         pub is_saturated: bool,
+        /// How long a timer task waited for a thread at the end of the last round, in microseconds.
+        #[serde(default)]
+        pub scheduling_delay_us: u64,
         /// The load of the heaviest tenant in the last round, measured as the mean total weight of
         /// its actions in flight. Actions that wait for a throttled tenant's turn are excluded.
         pub heaviest: u64,
@@ -71,6 +74,7 @@ pub struct Floods(Mutex<FloodsState>);
 struct FloodsState {
     loads: BTreeMap<Arc<str>, Load>,
     is_saturated: bool,
+    scheduling_delay: Duration,
     /// The names of up to two active, non-flooding tenants, taken from the latest load reports of
     /// all nodes. They are used to check whether any tenant other than a given one is active. Two
     /// names are enough, because at most one of them can be the given tenant.
@@ -129,9 +133,10 @@ impl Floods {
     /// Finishes the round that began at `since`. Returns `true` if load reports should be
     /// collected, because a tenant may be flooding or [`Floods::has_neighbours`] was called
     /// recently.
-    pub fn measure(&self, since: Duration, now: Duration, is_saturated: bool) -> bool {
+    pub fn measure(&self, since: Duration, now: Duration, is_saturated: bool, scheduling_delay: Duration) -> bool {
         let mut watched = self.0.lock();
         watched.is_saturated = is_saturated;
+        watched.scheduling_delay = scheduling_delay;
         watched.loads.retain(|_, load| !load.is_forgotten(now));
         watched.loads.values_mut().for_each(|load| load.measure(since, now));
         now < watched.reports_until || watched.loads.values().any(Load::is_suspect)
@@ -144,7 +149,8 @@ impl Floods {
         let modest = watched.loads.iter().filter(|(_, load)| load.is_modest(now));
         let modest = modest.take(NAMES_MAX).map(|(name, _)| name.to_string()).collect();
         let heaviest = watched.loads.values().map(Load::pressure).max().unwrap_or(0);
-        LoadReportV1 { is_saturated: watched.is_saturated, heaviest, floods, modest }
+        let scheduling_delay_us = watched.scheduling_delay.as_micros() as u64;
+        LoadReportV1 { is_saturated: watched.is_saturated, scheduling_delay_us, heaviest, floods, modest }
     }
 
     /// Decides which tenants to throttle, based on the load reports of all nodes for the last
@@ -157,9 +163,12 @@ impl Floods {
         let neighbours: Vec<&String> = modest.filter(|name| flood(name).is_none()).collect();
         let is_saturated = load_reports.iter().any(|load_report| load_report.is_saturated);
         let heaviest = load_reports.iter().map(|load_report| load_report.heaviest).max().unwrap_or(0);
+        let delays_us = load_reports.iter().map(|load_report| load_report.scheduling_delay_us);
+        let scheduling_delay = Duration::from_micros(delays_us.max().unwrap_or(0));
         let judged = |(tenant, load): (&Arc<str>, &mut Load)| {
             let has_neighbours = neighbours.iter().any(|name| ***name != **tenant);
-            load.judge(load::ClusterLoad { is_saturated, flood: flood(tenant), has_neighbours, heaviest }, percent);
+            let flood = flood(tenant);
+            load.judge(ClusterLoad { is_saturated, scheduling_delay, flood, has_neighbours, heaviest }, percent);
             Some((tenant.clone(), load.rate()?))
         };
         let mut watched = self.0.lock();

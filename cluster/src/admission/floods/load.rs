@@ -28,6 +28,12 @@ const STAYS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs
 const IDLE_MAX: Duration = Duration::from_secs(120);
 /// The cluster is congested only if the queueing delay exceeds both this and half of the base latency.
 const DELAY_TOLERATED: Duration = Duration::from_millis(2);
+/// Roughly how many times an action waits for a thread.
+const WAITS_PER_ACTION: u32 = 8;
+/// Scheduling delays are measured with a timer, which cannot detect shorter ones than this.
+const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
+/// The round trip between the most distant regions, which forwarding can add to an action's latency.
+const FORWARDING_DELAY_MAX: Duration = Duration::from_millis(330);
 /// The base latency is measured again after this many congested rounds, because it may have risen. In a
 /// lasting flood, about every third round is congested.
 const BASE_LATENCY_ROUNDS: u32 = 32;
@@ -43,6 +49,8 @@ const RATE_MIN: u64 = 50;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ClusterLoad<'a> {
     pub(super) is_saturated: bool,
+    /// The longest time that a timer task waited for a thread on any node.
+    pub(super) scheduling_delay: Duration,
     /// The flood report about this tenant, or `None` if no node has reported one.
     pub(super) flood: Option<&'a FloodV1>,
     pub(super) has_neighbours: bool,
@@ -183,8 +191,13 @@ impl Load {
         // tenant's load. During a flood, the actions of other tenants also queue up, but those
         // tenants have far fewer actions in flight than the flooding tenant.
         let saturates = around.is_saturated && self.last.mean >= around.heaviest / 4;
-        let latency_max = self.base.map(|base| base.latency + (base.latency / 2).max(DELAY_TOLERATED));
-        saturates && self.last.latency.zip(latency_max).is_none_or(|(latency, max)| latency > max)
+        let Some((latency, base)) = self.last.latency.zip(self.base) else { return saturates };
+        // Forwarded actions also exceed the base latency. Count only the excess that waiting for threads can
+        // explain, or that forwarding cannot.
+        let excess = latency.saturating_sub(base.latency);
+        let waited = WAITS_PER_ACTION * around.scheduling_delay.max(TIMER_RESOLUTION);
+        let queueing_delay = excess.min(waited).max(excess.saturating_sub(FORWARDING_DELAY_MAX));
+        saturates && queueing_delay > (base.latency / 2).max(DELAY_TOLERATED)
     }
 
     /// Returns `true` if the tenant is throttled, but got less than half of its rate in the last round.

@@ -52,7 +52,8 @@ impl Fixture {
         // The queueing delay grows with the utilisation as in an M/M/1 queue, until the node is full.
         let rate = decided * ROUNDS_PER_SECOND;
         let percent = (100 * rate / CAPACITY) as u32;
-        let latency = self.latency + NEAR * percent / (101 - percent);
+        let queueing_delay = NEAR * percent / (101 - percent);
+        let latency = self.latency + queueing_delay;
         let in_flight = (self.backlog + rate * latency.as_micros() as u64 / 1_000_000).min(CONNECTIONS);
 
         let since = self.now;
@@ -61,7 +62,7 @@ impl Fixture {
         self.floods.stay(&tenant, since);
         self.floods.record_decided(&tenant, decided, latency);
         self.floods.close(&tenant, in_flight, self.now);
-        self.floods.measure(since, self.now, percent >= 40);
+        self.floods.measure(since, self.now, percent >= 40, queueing_delay / 4);
         self.floods.judge(&[self.floods.load_report(self.now), self.other.clone()], 10);
         if matches!(traffic, Flood) {
             self.backlog = 0;
@@ -157,6 +158,32 @@ fn a_busy_tenant_is_released_if_its_latency_is_due_to_distance() {
     node.latency = 3 * FAR;
     assert_eq!(node.run(30 * ROUNDS_PER_SECOND, Steady(4_000)), None);
     assert_eq!(node.backlog, 0);
+}
+
+#[test]
+fn actions_that_are_forwarded_to_another_region_are_not_mistaken_for_congestion() {
+    let mut node = Fixture { latency: FAR, ..Fixture::beside(&["shop"]) };
+    node.run(20 * ROUNDS_PER_SECOND, Steady(4_800));
+    for round in 0..20 * ROUNDS_PER_SECOND {
+        node.latency = if round % 8 == 0 { FAR } else { 2 * FAR };
+        assert_eq!(node.round(Steady(4_800)), 4_800, "round {round}");
+    }
+}
+
+#[test]
+fn a_delay_that_forwarding_cannot_explain_is_congestion_even_if_threads_are_available() {
+    let mut node = Fixture { latency: FAR, ..Fixture::beside(&["shop"]) };
+    assert_eq!(node.run(20 * ROUNDS_PER_SECOND, Steady(4_800)), None);
+    node.latency = 10 * FAR;
+    assert!(node.run(4, Steady(4_800)).is_some());
+}
+
+#[test]
+fn a_flood_from_another_region_is_throttled() {
+    let mut node = Fixture { latency: FAR, ..Fixture::beside(&["shop"]) };
+    node.run(400, Flood);
+    let rates = node.rates(Flood);
+    assert!(rates.iter().filter(|rate| **rate == CAPACITY).count() < rates.len() / 2, "{rates:?}");
 }
 
 #[test]

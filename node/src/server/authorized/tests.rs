@@ -283,7 +283,7 @@ async fn a_tenant_stays_throttled_while_its_requests_wait_for_cpu_time() {
         for _ in 0..count {
             let since = clock.now();
             clock.sleep(ROUND).await;
-            floods.measure(since, clock.now(), true);
+            floods.measure(since, clock.now(), true, Duration::ZERO);
             floods.judge(&[floods.load_report(clock.now())], 5);
         }
     };
