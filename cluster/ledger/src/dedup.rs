@@ -45,7 +45,9 @@ const FREED_PER_RECORD: usize = 4;
 
 /// How long an id is stored unless the table is full, in milliseconds. It is much longer than
 /// [`CLIENT_RETRY_MS_MAX`], because an id from a client whose clock is behind appears older than it is.
-pub const RETAINED_MS: u64 = 5 * CLIENT_RETRY_MS_MAX;
+/// Replicas must agree on this value, so a change needs a new cluster version.
+pub const RETAINED_MS: u64 = 300_000;
+const _: () = assert!(RETAINED_MS >= 5 * CLIENT_RETRY_MS_MAX);
 
 /// How long a request id without a timestamp identifies the same request, in milliseconds.
 pub const UNDATED_MS: u64 = CLIENT_RETRY_MS_MAX;

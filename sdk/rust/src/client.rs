@@ -221,7 +221,7 @@ impl Client {
     /// each agent's actions.
     ///
     /// An action without a request id is assigned a UUIDv7, and an existing id is kept. The cluster
-    /// deduplicates an id for one hour if it is a UUIDv7 or the action has `issued_at_ms`, and
+    /// deduplicates an id for up to one hour if it is a UUIDv7 or the action has `issued_at_ms`, and
     /// otherwise for one minute.
     pub async fn decide(&self, actions: Vec<Action>) -> Vec<ItemAnswer> {
         let mut answers: Vec<Option<ItemAnswer>> = Vec::with_capacity(actions.len());

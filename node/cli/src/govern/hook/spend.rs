@@ -314,7 +314,7 @@ fn notice(status: UsageStatus, model: &str) -> Option<String> {
             format!("Calls with negative or implausible usage in the transcript were not counted. {adjust}")
         }
         UsageStatus::Expired => {
-            format!("Some model calls could not be reported within an hour, and may not have been counted. {adjust}")
+            format!("Some model calls were reported too late, and may not have been counted. {adjust}")
         }
     })
 }
