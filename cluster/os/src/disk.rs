@@ -85,7 +85,7 @@ impl RealDisk {
     pub fn new(root: impl Into<PathBuf>) -> io::Result<Self> {
         let root: PathBuf = root.into();
         private().recursive(true).create(&root)?;
-        // Earlier releases created directories that other users could access.
+        // The directory may already exist with wider permissions.
         if let Err(error) = fs::set_permissions(&root, fs::Permissions::from_mode(DIRECTORY_MODE)) {
             tracing::warn!(%error, directory = %root.display(), "cannot make the data directory private to this user");
         }

@@ -1,5 +1,5 @@
-//! System calls and process information that differ between Linux and macOS. No other crate
-//! contains code for a particular operating system.
+//! System calls and process information that differ between Linux and macOS. Other crates use
+//! [`IS_MACOS`] instead of conditional compilation.
 //!
 //! The modules `linux` and `posix` have the same functions, and `linux` documents them. The second
 //! module is the implementation for macOS. It uses only POSIX interfaces and `ps`, so the tests also

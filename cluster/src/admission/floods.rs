@@ -118,7 +118,7 @@ impl Floods {
     /// Returns the rate to which a tenant is throttled, in weight per second, or `None` if it is
     /// not throttled.
     pub fn rate(&self, tenant: &str) -> Option<u64> {
-        self.0.lock().loads.get(tenant)?.rate()
+        self.0.lock().loads.get(tenant)?.limit()
     }
 
     /// Returns `true` if another tenant has recently sent requests to any node. Calling this also
@@ -169,7 +169,7 @@ impl Floods {
             let has_neighbours = neighbours.iter().any(|name| ***name != **tenant);
             let flood = flood(tenant);
             load.judge(ClusterLoad { is_saturated, scheduling_delay, flood, has_neighbours, heaviest }, percent);
-            Some((tenant.clone(), load.rate()?))
+            Some((tenant.clone(), load.limit()?))
         };
         let mut watched = self.0.lock();
         let distinct: BTreeSet<&String> = neighbours.iter().copied().collect();

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 /// with a fixed seed, the tree cannot be slowed down by identifiers that are chosen to collide.
 #[derive(Default)]
 pub(super) struct Names<'a, V> {
+    /// The values are stored separately, because `BTreeMap::get_mut` would need a key with the lifetime `'a`.
     positions: BTreeMap<(u64, &'a str), usize>,
     values: Vec<V>,
 }

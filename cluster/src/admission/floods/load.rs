@@ -148,18 +148,18 @@ impl Load {
 
     /// Updates the surge and the limit after a round. The limit is at least `percent` percent of the
     /// surge's throughput.
-    pub(super) fn judge(&mut self, around: ClusterLoad<'_>, percent: u64) {
-        if let Some(flood) = around.flood.filter(|_| !self.floods()) {
+    pub(super) fn judge(&mut self, cluster: ClusterLoad<'_>, percent: u64) {
+        if let Some(flood) = cluster.flood.filter(|_| !self.floods()) {
             self.surge = Surge { rounds: ROUNDS, rate: flood.rate.into() };
         }
         if let Some(limit) = self.limit {
             self.sample_base_latency(limit <= self.surge.limit_min(percent));
         }
-        let congests = self.congests(around);
+        let congests = self.congests(cluster);
         self.expire_base_latency(congests);
-        self.update_surge(congests, around.flood.is_some());
+        self.update_surge(congests, cluster.flood.is_some());
 
-        let is_throttled = self.floods() && around.has_neighbours && percent < 100;
+        let is_throttled = self.floods() && cluster.has_neighbours && percent < 100;
         self.limit = is_throttled.then(|| self.next_limit(congests, self.surge.limit_min(percent)));
     }
 
@@ -186,16 +186,16 @@ impl Load {
         }
     }
 
-    fn congests(&self, around: ClusterLoad<'_>) -> bool {
+    fn congests(&self, cluster: ClusterLoad<'_>) -> bool {
         // Blame this tenant for the saturation only if it has at least a quarter of the heaviest
         // tenant's load. During a flood, the actions of other tenants also queue up, but those
         // tenants have far fewer actions in flight than the flooding tenant.
-        let saturates = around.is_saturated && self.last.mean >= around.heaviest / 4;
+        let saturates = cluster.is_saturated && self.last.mean >= cluster.heaviest / 4;
         let Some((latency, base)) = self.last.latency.zip(self.base) else { return saturates };
-        // Forwarded actions also exceed the base latency. Count only the excess that waiting for threads can
-        // explain, or that forwarding cannot.
+        // Forwarding to another region also raises the latency. An excess of up to `FORWARDING_DELAY_MAX`
+        // therefore counts only as far as the scheduling delay explains it. Anything beyond that always counts.
         let excess = latency.saturating_sub(base.latency);
-        let waited = WAITS_PER_ACTION * around.scheduling_delay.max(TIMER_RESOLUTION);
+        let waited = WAITS_PER_ACTION * cluster.scheduling_delay.max(TIMER_RESOLUTION);
         let queueing_delay = excess.min(waited).max(excess.saturating_sub(FORWARDING_DELAY_MAX));
         saturates && queueing_delay > (base.latency / 2).max(DELAY_TOLERATED)
     }
@@ -238,7 +238,7 @@ impl Load {
         next.max(limit_min)
     }
 
-    pub(super) fn rate(&self) -> Option<u64> {
+    pub(super) fn limit(&self) -> Option<u64> {
         self.limit
     }
 
