@@ -411,6 +411,24 @@ mod tests {
     use crate::wal::WalOptions;
 
     #[tokio::test]
+    async fn a_follower_is_too_far_behind_if_it_delays_a_purge_of_many_segments() {
+        let options = WalOptions::new(Arc::new(|error| panic!("{error}")), Arc::new(RealClock::new()));
+        let options = WalOptions { segment_bytes: 64 * 1024, batch_bytes_max: 32 * 1024, ..options };
+        let wal = Wal::open(Arc::new(MemoryDisk::new()), Scope::new([1; 32]), options).await;
+        let (wal, _) = wal.expect("an empty log");
+        let store = LogStore::new(wal.clone(), GroupId(2), None).expect("a new partition");
+        store.purging.store(10, Ordering::Release);
+
+        for index in (1..).take_while(|_| store.pinned_segments() < HELD_SEGMENTS_MAX) {
+            assert!(!store.is_too_far_behind(9), "before entry {index}");
+            let entry = WalEntry { term: 1, index, payload: vec![7; 24 * 1024].into() };
+            wal.append(GroupId(2), vec![entry], Box::new(drop)).await;
+            wal.flush().await.expect("it is written");
+        }
+        assert!(store.is_too_far_behind(9) && !store.is_too_far_behind(10));
+    }
+
+    #[tokio::test]
     async fn a_follower_that_is_behind_is_sent_no_more_than_fits_a_frame() {
         let options = WalOptions::new(Arc::new(|error| panic!("{error}")), Arc::new(RealClock::new()));
         let wal = Wal::open(Arc::new(MemoryDisk::new()), Scope::new([1; 32]), options).await;

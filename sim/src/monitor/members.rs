@@ -3,14 +3,12 @@
 
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_raft::group::Group;
+use nethical_raft::log_store::HELD_SEGMENTS_MAX;
 
 use crate::world::Fleet;
 
 /// Maximum number of log entries by which a replica may lag when it is promoted to voter.
 const BEHIND_MAX: u64 = 256;
-/// Maximum number of write-ahead log (WAL) segments that a Raft group must retain for new replicas.
-/// At this limit, the leader may purge entries that those replicas have not copied yet.
-const HELD_SEGMENTS_MAX: u64 = 64;
 
 /// Processes an observation from production code on `node`, and records any violation.
 pub fn observe(fleet: &Fleet, node: NodeId, name: &str, facts: &[u64]) {
