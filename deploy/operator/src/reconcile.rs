@@ -101,10 +101,7 @@ impl Reconciler {
         }
 
         let is_settled = plan.steps.is_empty() && plan.waiting_for.is_empty();
-        let describe = |one: &Move| format!("partition {}: {}", one.partition, one.waiting_for);
-        // A pod is ready as soon as it can route requests, which is before its replicas can vote.
-        let replicating = moves.iter().find(|one| one.changes_voters()).map(|one| ("Replicating", describe(one)));
-        let (reason, message) = match failure.or(replicating) {
+        let (reason, message) = match obstacle(&moves, failure) {
             Some(state) => state,
             None if is_settled && !moves.is_empty() => ("Rebalancing", describe(&moves[0])),
             None if is_settled => ("Scaled", format!("{} nodes are ready", observed.desired)),
@@ -262,5 +259,37 @@ fn ignore_missing<T>(result: kube::Result<T>) -> kube::Result<()> {
     match result {
         Err(kube::Error::Api(response)) if response.code == 404 => Ok(()),
         other => other.map(drop),
+    }
+}
+
+/// The reason and the message of the condition `Ready`.
+type State = (&'static str, String);
+
+fn describe(one: &Move) -> String {
+    format!("partition {}: {}", one.partition, one.waiting_for)
+}
+
+/// Returns the state of a cluster that is copying replicas or has a failure, or `None` if neither applies.
+///
+/// A pod is ready as soon as it can route requests, which is before its replicas can vote. The chart therefore
+/// refuses upgrades in the state `Replicating`, so a failure must not hide that state.
+fn obstacle(moves: &[Move], failure: Option<State>) -> Option<State> {
+    let Some(copy) = moves.iter().find(|one| one.changes_voters()) else { return failure };
+    let failure = failure.map(|(_, message)| format!("; {message}")).unwrap_or_default();
+    Some(("Replicating", describe(copy) + &failure))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_step_does_not_hide_that_replicas_are_being_copied() {
+        let moves = |step: &str| [Move { partition: 2, step: step.to_owned(), waiting_for: "node 4".to_owned() }];
+        let blocked = || Some(("Blocked", "refused".to_owned()));
+        let replicating = Some(("Replicating", "partition 2: node 4; refused".to_owned()));
+        assert_eq!(obstacle(&moves("copy"), blocked()), replicating);
+        assert_eq!(obstacle(&moves("planned"), blocked()), blocked());
+        assert_eq!(obstacle(&moves("planned"), None), None);
     }
 }
