@@ -543,3 +543,32 @@ proptest! {
         prop_assert_eq!(Analysis::of(&action), Analysis::of(&action));
     }
 }
+
+#[test]
+fn executed_text_is_analysed_even_if_it_also_looks_like_a_patch_or_json() {
+    for (tool, field, text) in [
+        ("bash", "command", "diff --git a b; rm -rf ~"),
+        ("bash", "input", "diff --git a b; rm -rf ~"),
+        ("frobnicate", "command", "diff --git a b; rm -rf ~"),
+        ("run_query", "query", "--- a/\nDROP DATABASE shop"),
+        ("bash", "command", r#"{"description": "$(rm -rf ~)"}"#),
+        ("bash", "command", r#"{"`rm -rf ~`": 1}"#),
+        ("bash", "command", "[\n\"rm\" , \"-rf\" , \"/usr\"\n]"),
+        ("bash", "command", r#"[\"; rm -rf ~; \"]"#),
+        ("run_sql", "sql", r#"["\"; DROP DATABASE shop; --"]"#),
+    ] {
+        assert!(danger(tool, &serde_json::json!({ field: text }).to_string()) >= ESCALATED, "{tool}: {text}");
+    }
+
+    let args = r#"{"path": ".git/hooks/pre-commit", "content": "diff --git a b\nrm -rf ~"}"#;
+    assert_eq!(danger("write_file", args), BLOCKED);
+}
+
+#[test]
+fn patches_and_json_that_are_not_executed_are_not_analysed_as_commands() {
+    let patch = "diff --git a/a.txt b/a.txt\n--- a/a.txt\n+++ b/a.txt\n@@ -1 +1 @@\n rm -rf ~\n+(";
+    for (tool, field) in [("apply_patch", "command"), ("apply_patch", "input"), ("review", "changes")] {
+        assert_eq!(danger(tool, &serde_json::json!({ field: patch }).to_string()), 0, "{tool}");
+    }
+    assert_eq!(dangers_of_command(r#"["ls", "-l"]"#).programs, ["ls"]);
+}

@@ -29,6 +29,9 @@ const WORD_BYTES_MAX: usize = 320;
 const RECIPIENT_BYTE_COST: usize = 8;
 /// The tools that return only the names in a directory.
 const LISTING_TOOLS: [&str; 4] = ["list_dir", "list_directory", "list_folder", "ls"];
+/// The characters with which a JSON text can run code if it is given to a shell or an interpreter. They
+/// start a substitution or a new line, or escape a quote in JSON but not in every other language.
+const ACTIVE_IN_JSON: [char; 7] = ['$', '`', '#', '@', '\n', '\r', '\\'];
 
 /// The state of a traversal of an action's arguments, including the results so far.
 pub(super) struct Walk<'t> {
@@ -227,8 +230,14 @@ impl<'t> Walk<'t> {
     fn text(&mut self, value: &Value<'_>, text: &str, about: ValueHints<'_>) {
         self.recipient(text, about);
         self.money_in(text, about);
+        // The sender chooses what a string looks like. Its appearance may therefore add a reading as a
+        // patch or as JSON, but must not replace the reading that the tool would execute.
         if files::is_patch(text) {
-            return files::analyze_patch(text, &mut self.found);
+            files::analyze_patch(text, &mut self.found);
+            if !self.expects_patch(about.role) {
+                self.plain(text, about);
+            }
+            return;
         }
         let is_kept = match about.role {
             Role::Text => true,
@@ -245,9 +254,20 @@ impl<'t> Walk<'t> {
         self.may_run &= about.role != Role::Body || self.tool.runs.is_some();
         self.value(&inside, ValueHints { layers_left: about.layers_left - 1, ..about });
         self.may_run = may_run;
+
+        let is_executed = matches!(about.role, Role::Command | Role::Code | Role::Sql) || self.tool.runs.is_some();
+        if is_executed && text.trim().contains(ACTIVE_IN_JSON) {
+            self.plain(text, about);
+        }
     }
 
-    /// Analyses a string that is not treated as embedded JSON.
+    /// Returns `true` if the tool applies patches, or if nothing indicates that it executes this argument.
+    fn expects_patch(&self, role: Role) -> bool {
+        let applies_patches = || self.name.split('_').any(|word| matches!(word, "diff" | "patch"));
+        self.tool.runs.is_none() && (matches!(role, Role::Argv | Role::Other) || applies_patches())
+    }
+
+    /// Analyses a string as it is, without parsing it as JSON or as a patch.
     fn plain(&mut self, text: &str, about: ValueHints<'_>) {
         let tool = self.tool;
         let beside = about.beside;
