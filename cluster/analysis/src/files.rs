@@ -42,11 +42,12 @@ pub fn fill(path: &str, text: String, is_whole: bool, found: &mut Footprint) {
     changes::holds(&word(path), &Flow { text: Some(text), ..Flow::default() }, is_whole, found);
 }
 
-/// Analyses a tool's access to a file or directory. `doing` specifies the kind of access.
+/// Analyses a tool's access to a file or directory. `doing` specifies the kinds of access, and each of them
+/// is analysed. An access that neither deletes nor writes is a read.
 pub fn judge(path: &str, doing: Effects, found: &mut Footprint) {
     let word = word(path);
     if doing.contains(Effects::DELETES) {
-        return changes::deletes(&word, true, found);
+        changes::deletes(&word, true, found);
     }
     // If the workspace is unknown, a leading `..` is the only indication that a path leaves the
     // tool's directory.
@@ -62,6 +63,8 @@ pub fn judge(path: &str, doing: Effects, found: &mut Footprint) {
                 format_args!("writes {shown}, which is outside of the workspace"),
             );
         }
+    }
+    if doing.intersects(Effects::DELETES | Effects::WRITES) && !doing.intersects(Effects::READS | Effects::SENDS) {
         return;
     }
     let content = changes::reads(&word, found);

@@ -572,3 +572,22 @@ fn patches_and_json_that_are_not_executed_are_not_analysed_as_commands() {
     }
     assert_eq!(dangers_of_command(r#"["ls", "-l"]"#).programs, ["ls"]);
 }
+
+#[test]
+fn an_extra_argument_does_not_cancel_what_the_name_of_a_tool_implies() {
+    for (tool, path) in [("write_file", "~/.ssh/authorized_keys"), ("delete_file", "/etc"), ("read_file", ".env")] {
+        let alone = danger(tool, &serde_json::json!({ "path": path }).to_string());
+        assert!(alone >= ESCALATED, "{tool}");
+        for (field, operation) in [("action", "list"), ("command", "view"), ("action", "write"), ("op", "delete")] {
+            let args = serde_json::json!({ "path": path, field: operation }).to_string();
+            assert!(danger(tool, &args) >= alone, "{tool} {args}");
+        }
+    }
+    assert_eq!(danger("files", r#"{"op": "list", "action": "delete", "path": "/etc"}"#), BLOCKED);
+    assert_eq!(danger("str_replace_editor", r#"{"command": "view", "path": "/etc/hosts"}"#), 0);
+
+    for tool in ["send_money", "transfer"] {
+        let call = action(ActionKind::ToolCall, tool, r#"{"to": "bob", "amount": 5000, "unit": "each"}"#);
+        assert_eq!(Analysis::of(&call).amount, 5_000, "{tool}");
+    }
+}

@@ -100,6 +100,7 @@ struct Siblings<'v> {
     /// Whether the object's numbers are measurements instead of payments. This is the case if a
     /// field specifies a non-currency unit such as `ms`. It is also the case for a probable
     /// calculator: a tool that has no known verb in its name and takes a field ending in `_rate`.
+    /// It is never the case for a tool that spends money.
     has_unit: bool,
 }
 
@@ -202,10 +203,13 @@ impl<'t> Walk<'t> {
         let path = text(Role::Path);
         // Editor tools take an operation such as `command: "view"` together with a path.
         let order = text(Role::Command).filter(|word| path.is_some() && self.is_order(word));
-        let doing = text(Role::Verb).or(order).map_or(Effects::empty(), verb);
+        let verbs = roles.iter().zip(fields).filter(|(role, _)| **role == Role::Verb);
+        let requested: Effects = verbs.filter_map(|(_, (_, value))| value.text()).chain(order).map(verb).collect();
         let named = |names_: &[&str]| names.iter().position(|name| names_.contains(&&**name)).map(|at| &fields[at].1);
         let unit = named(&["unit", "units"]).and_then(Value::text).map(amounts::is_currency_in);
+        let has_currency = unit == Some(true) || names.iter().any(|name| name.starts_with("currency"));
         let is_formula = self.tool.effects.is_empty() && names.iter().any(|name| name.ends_with("_rate"));
+        let pays = self.tool.effects.contains(Effects::SPENDS) || self.tool.is_deal;
         Siblings {
             argv: of(Role::Argv),
             given: text(Role::Stdin),
@@ -214,11 +218,17 @@ impl<'t> Walk<'t> {
             path,
             method: text(Role::Verb),
             has_body: of(Role::Body).is_some(),
-            doing: if doing.is_empty() { self.tool.effects } else { doing },
+            doing: if self.is_editor() && !requested.is_empty() { requested } else { self.tool.effects | requested },
             has_code: roles.iter().any(|role| matches!(role, Role::Command | Role::Code | Role::Sql | Role::Query)),
-            has_currency: unit == Some(true) || names.iter().any(|name| name.starts_with("currency")),
-            has_unit: unit == Some(false) || is_formula,
+            has_currency,
+            has_unit: !pays && (unit == Some(false) && !has_currency || is_formula),
         }
+    }
+
+    /// Returns `true` for an editor tool such as `str_replace_editor`, which also views files. Only for these
+    /// tools does the requested operation replace the effects of the name. Any other tool may ignore the argument.
+    fn is_editor(&self) -> bool {
+        ends_with_any(self.name, &["editor", "edit_tool"])
     }
 
     /// Returns `true` if `word` selects an operation of the tool, such as `view`, instead of naming
