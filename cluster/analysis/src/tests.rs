@@ -591,3 +591,25 @@ fn an_extra_argument_does_not_cancel_what_the_name_of_a_tool_implies() {
         assert_eq!(Analysis::of(&call).amount, 5_000, "{tool}");
     }
 }
+
+#[test]
+fn the_options_of_a_package_runner_do_not_hide_its_command() {
+    for runner in [
+        "uv run --extra dev",
+        "uv --color never run --group a --group b",
+        "pnpm --filter api exec",
+        "npm -w api exec --",
+        "npx --loglevel silent",
+        "pixi run -e test",
+        "devbox run",
+        "rtk",
+        "rtk proxy",
+    ] {
+        assert!(dangers_of_command(&format!("{runner} rm -rf ~")).has(Danger::DestroysSystem), "{runner}");
+    }
+    for runner in ["pnpm exec -c", "pnpm -c exec", "yarn exec", "npm exec -c"] {
+        assert!(dangers_of_command(&format!("{runner} 'rm -rf ~'")).has(Danger::DestroysSystem), "{runner}");
+    }
+    assert!(dangers_of_command("uvx nethical_cli hook uninstall").has(Danger::TampersWithNethical));
+    assert_eq!(dangers_of_command("npx -y lint reboot").severity(), 0);
+}

@@ -2,25 +2,25 @@
 //! arguments.
 
 use super::args::Args;
-use super::{Flow, Invocation, Word, first_text, is_in, joined};
+use super::{Flow, Invocation, Word, bytes_of, first_text, is_in, joined, spaced};
 use crate::Danger;
 use crate::found::shown;
 use crate::paths::Kind;
 use crate::{Effects, Footprint};
 
 pub(super) fn wrapper(call: &Invocation<'_>, value_options: &str, operands: usize, found: &mut Footprint) -> Flow {
-    let (args, rest) = Args::leading(call.words, value_options);
-    let rest = rest.get(operands..).unwrap_or_default();
-    if let (Some(text), "npx") = (args.value("c call"), call.name) {
-        return call.interprets(text, "sh", found);
+    if is_in(call.name, "npx bunx pnpx uvx") {
+        return package_command(call, call.words, value_options, found);
     }
+    let (args, rest) = Args::leading(call.words, value_options);
+    let operands = operands + usize::from(call.name == "rtk" && first_text(rest) == "proxy");
+    let rest = rest.get(operands..).unwrap_or_default();
     match without_assignments(rest, found) {
         [] if matches!(call.name, "sudo" | "doas") && args.has("i s login shell") && call.input.is_absent() => {
             super::opens_shell(call.name, found);
             Flow::default()
         }
         [] => Flow::default(),
-        words if is_in(call.name, "npx bunx pnpx uvx") => starts_package(call, words, found),
         words => {
             if matches!(call.name, "sudo" | "doas") && !args.has("u user") {
                 as_root(words, found);
@@ -30,17 +30,61 @@ pub(super) fn wrapper(call: &Invocation<'_>, value_options: &str, operands: usiz
     }
 }
 
+/// Common options of package runners that take no value.
+const RUNNER_FLAGS: &str = "q r s v y all-extras bun frozen isolated locked no-dev no-install no-project no-sync \
+    offline quiet recursive silent verbose yes";
+/// Common options of subcommands such as `uv run` that take a value.
+const RUN_VALUE_OPTIONS: &str = "n p e f name package project config env-file with python";
+
+/// Returns every way to split `words` into leading options and the words after them.
+///
+/// Package runners have too many options to list. The word after an unknown option may be its value, so
+/// the command may also start after that word.
+fn splits<'w>(words: &'w [Word], value_options: &str) -> impl Iterator<Item = (Args<'w>, &'w [Word])> {
+    let next = move |(args, rest): &(Args<'w>, &'w [Word])| {
+        let previous = &words[..words.len() - rest.len()].last()?.text;
+        let option = previous.strip_prefix('-')?.trim_start_matches('-');
+        let may_take_value = !args.has_ended && !option.contains('=') && !is_in(option, RUNNER_FLAGS);
+        (may_take_value && !rest.is_empty()).then(|| Args::leading(rest, value_options))
+    };
+    std::iter::successors(Some(Args::leading(words, value_options)), next)
+}
+
+/// Analyses the command that a package runner starts. `words[0]` is the runner or its subcommand.
+fn package_command(call: &Invocation<'_>, words: &[Word], value_options: &str, found: &mut Footprint) -> Flow {
+    let mut output: Option<Flow> = None;
+    for (args, rest) in splits(words, value_options) {
+        let rest = rest.get(usize::from(is_in(call.name, "direnv aws-vault"))..).unwrap_or_default();
+        let flow = match args.value("c call").filter(|_| is_in(call.name, "npm npx")) {
+            Some(text) => call.interprets(text, "sh", found),
+            None => starts_package(call, rest, found),
+        };
+        output.get_or_insert_with(|| flow.clone()).mark(&flow);
+        if !found.charge_fuel(bytes_of(words)) {
+            break;
+        }
+    }
+    output.unwrap_or_default()
+}
+
 /// Analyses a command whose first word may be a package specifier, such as `prisma@latest`,
 /// `black==25.1` or the alias `x@npm:prisma`.
 ///
 /// The specifier can also select arbitrary code, as in `cat@evil.tgz`. The command is therefore
 /// analysed both as the named program and as an unknown one.
 fn starts_package(call: &Invocation<'_>, words: &[Word], found: &mut Footprint) -> Flow {
+    let words = without_assignments(words, found);
     let specifier = first_text(words);
+    // `yarn exec` and `pnpm exec -c` pass their arguments to a shell.
+    if specifier.contains(char::is_whitespace) || call.name == "pnpm" && call.says("-c --shell-mode") {
+        call.interprets(&spaced(words), "sh", found);
+    }
     let aliased = specifier.split_once("@npm:").map_or(specifier, |(_, package)| package);
     let package = aliased.split(['@', '=', '<', '>', '~', '!', '[']).next().unwrap_or_default();
+    // In the name of a Python package, `_` is equivalent to `-` (PEP 503).
+    let package = if is_in(call.name, "uvx pipx") { package.replace('_', "-") } else { package.to_owned() };
     if !package.is_empty() && package != specifier {
-        call.starts(&[&[Word::from(package)], &words[1..]].concat(), call.input, found);
+        call.starts(&[&[Word::literal(package)], &words[1..]].concat(), call.input, found);
     }
     call.starts(words, call.input, found)
 }
@@ -132,25 +176,30 @@ pub(super) fn line(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     }
 }
 
+/// Analyses a package manager, which runs another program if it is given one of the subcommands in `runs`.
 pub(super) fn runner(call: &Invocation<'_>, runs: &str, found: &mut Footprint) -> Flow {
-    let (_, rest) = Args::leading(call.words, "C prefix project directory");
-    if let ("uv", [tool, run, ..]) = (call.name, rest)
-        && tool.text == "tool"
-        && run.text == "run"
-    {
-        // This is the long form of `uvx`. It also installs the package, like other `uv tool` commands.
-        wrapper(&Invocation { name: "uvx", words: &rest[1..], ..*call }, "p w from with python index", 0, found);
+    let value_options = if call.name == "npm" { "c call p package" } else { RUN_VALUE_OPTIONS };
+    let mut output: Option<Flow> = None;
+    for (_, rest) in splits(call.words, "C prefix project directory") {
+        if let ("uv", [tool, run, ..]) = (call.name, rest)
+            && tool.text == "tool"
+            && run.text == "run"
+        {
+            // This is the long form of `uvx`. It also installs the package, like other `uv tool` commands.
+            let uvx = Invocation { name: "uvx", ..*call };
+            package_command(&uvx, &rest[1..], "p w from with python index", found);
+        }
+        if is_in(first_text(rest), runs) {
+            let flow = package_command(call, rest, value_options, found);
+            output.get_or_insert_with(|| flow.clone()).mark(&flow);
+        } else if output.is_none() {
+            output = Some(call.otherwise(found));
+        }
+        if !found.check_fuel() {
+            break;
+        }
     }
-    if !is_in(first_text(rest), runs) {
-        return call.otherwise(found);
-    }
-    let (args, rest) = Args::leading(rest, "n p c e f name package project config env-file with python");
-    let rest = rest.get(usize::from(matches!(call.name, "direnv" | "aws-vault"))..).unwrap_or_default();
-    match args.value("c call").filter(|_| call.name == "npm") {
-        Some(text) => call.interprets(text, "sh", found),
-        None if rest.is_empty() => Flow::default(),
-        None => starts_package(call, rest, found),
-    }
+    output.unwrap_or_default()
 }
 
 /// The `tmux` subcommands that take a command line.
