@@ -613,3 +613,11 @@ fn the_options_of_a_package_runner_do_not_hide_its_command() {
     assert!(dangers_of_command("uvx nethical_cli hook uninstall").has(Danger::TampersWithNethical));
     assert_eq!(dangers_of_command("npx -y lint reboot").severity(), 0);
 }
+
+#[test]
+fn abbreviated_git_options_are_recognised() {
+    for command in ["reset --har", "clean --forc -d", "switch --discard main", "push --mirr", "branch --del --for a"] {
+        assert!(dangers_of_command(&format!("git {command}")).has(Danger::LosesWork), "{command}");
+    }
+    assert!(!dangers_of_command("git push --force-with-lease").has(Danger::LosesWork));
+}

@@ -59,10 +59,12 @@ impl<'a> Args<'a> {
         self.choices.iter().all(|choice| is_in(choice.name, names))
     }
 
-    /// Returns `true` if the long option `name` is present in full or abbreviated, such as
-    /// `--recur` for `--recursive`.
-    pub fn has_begun(&self, name: &str) -> bool {
-        self.choices.iter().any(|choice| choice.name.len() > 1 && name.starts_with(choice.name))
+    /// Like [`Args::has`], but also accepts an abbreviated long option, such as `--recur` for
+    /// `--recursive`.
+    pub fn has_begun(&self, names: &str) -> bool {
+        let is_long = |choice: &&CommandOption<'_>| choice.word.text.starts_with("--") && !choice.name.is_empty();
+        let mut long = self.choices.iter().filter(is_long);
+        self.has(names) || long.any(|choice| names.split(' ').any(|name| name.starts_with(choice.name)))
     }
 
     /// Returns all occurrences of the listed options.

@@ -196,7 +196,7 @@ fn is_foreign(url: &str, found: &mut Footprint) -> bool {
 /// everything is recoverable. `global` contains the options before the subcommand.
 fn loss(verb: &str, args: &Args<'_>, global: &Args<'_>) -> Option<&'static str> {
     let first = args.operands.first().map_or("", |word| &word.text);
-    let is_forced = args.has("f force");
+    let is_forced = args.has_begun("f force");
     let is_rehearsal = args.has("n dry-run");
     let sets = |wanted: &str| global.all("c").any(|setting| setting.value.eq_ignore_ascii_case(wanted));
     let has_refspec = |marks: &[char]| args.operands.iter().skip(1).any(|word| word.text.starts_with(marks));
@@ -210,12 +210,12 @@ fn loss(verb: &str, args: &Args<'_>, global: &Args<'_>) -> Option<&'static str> 
         }
         // `--force-with-lease` is not reported, because it first checks whether anyone else has
         // pushed.
-        "push" if !is_rehearsal && (has_refspec(&['+', ':']) || args.has("f force mirror d delete prune")) => {
+        "push" if !is_rehearsal && (has_refspec(&['+', ':']) || args.has_begun("f force mirror d delete prune")) => {
             "overwrites or deletes commits on the remote"
         }
         // Forcing an existing branch to another commit is not reported, because the old commits can
         // be recovered from the branch's reflog.
-        "branch" if args.has("D") || is_forced && args.has("d delete m move c copy") => {
+        "branch" if args.has("D") || is_forced && args.has_begun("d delete m move c copy") => {
             "may lose commits that are not on any other branch"
         }
         "update-ref" if args.has("d") => "may lose commits that are not on any other branch",
@@ -239,18 +239,18 @@ fn replaces_branch(refspec: &str) -> bool {
 
 /// Returns `true` if a subcommand discards uncommitted changes. `first` is its first operand.
 fn discards_changes(verb: &str, first: &str, args: &Args<'_>) -> bool {
-    let is_forced = args.has("f force");
+    let is_forced = args.has_begun("f force");
     match verb {
-        "reset" => args.has("hard merge"),
+        "reset" => args.has_begun("hard merge"),
         "checkout" => {
-            args.has("f force pathspec-from-file")
+            args.has_begun("f force pathspec-from-file")
                 || !args.has("b B orphan p patch ours theirs") && checks_out_files(args)
         }
-        "read-tree" => args.has("reset"),
+        "read-tree" => args.has_begun("reset"),
         "checkout-index" => is_forced && !args.has("n"),
-        "switch" => args.has("f force discard-changes"),
-        "restore" if args.operands.is_empty() && !args.has("pathspec-from-file") => false,
-        "restore" => !args.has("staged S p patch") || args.has("worktree W"),
+        "switch" => args.has_begun("f force discard-changes"),
+        "restore" if args.operands.is_empty() && !args.has_begun("pathspec-from-file") => false,
+        "restore" => !args.has("staged S p patch") || args.has_begun("worktree W"),
         "worktree" => first == "remove" && is_forced,
         "submodule" => first == "deinit" && is_forced,
         "rm" => is_forced && args.has("r") && !args.has("cached n dry-run"),

@@ -52,7 +52,7 @@ pub(super) fn confirmed(
     // In `git checkout NAME`, only the repository shows whether the name is a branch or a path.
     let may_be_path = verb == "checkout" && !args.has_options() && args.operands.len() == 1;
     // `git rm -f FILE` is routine, unless the repository shows that the file has changes.
-    let may_be_changed = verb == "rm" && args.has("f force");
+    let may_be_changed = verb == "rm" && args.has_begun("f force");
     let scope = scope(verb, args).filter(|_| suspected.is_some() || may_be_path || may_be_changed);
     let (Some(scope), Some(status)) = (&scope, status) else {
         found.lacks_git_status |= suspected.is_some() && scope.is_some() && !global.has_options();
@@ -85,7 +85,7 @@ fn scope<'a>(verb: &str, args: &Args<'a>) -> Option<Scope<'a>> {
             ("hard merge q quiet", Scope { only_removes: true, ..files })
         }
         "reset" => ("hard merge q quiet", Scope { untracked: true, head: true, ..files }),
-        "checkout" | "switch" if args.has("f force discard-changes") => {
+        "checkout" | "switch" if args.has_begun("f force discard-changes") => {
             ("f force discard-changes q quiet", Scope { untracked: true, ..files })
         }
         // Files from another commit may also overwrite files that are not tracked now.

@@ -22,8 +22,8 @@ pub(super) fn record(verb: &str, args: &Args<'_>, words: &[Word], global: &Args<
     let pathspecs: Vec<&Word> = match verb {
         "push" => return push(args, words, found),
         "clean" | "rm" | "mv" if args.has("n dry-run cached") => return,
-        "restore" if args.has("staged S") && !args.has("worktree W") => return,
-        "checkout" | "restore" | "rm" if args.has("pathspec-from-file") => vec![&everything],
+        "restore" if args.has("staged S") && !args.has_begun("worktree W") => return,
+        "checkout" | "restore" | "rm" if args.has_begun("pathspec-from-file") => vec![&everything],
         "clean" if operands.is_empty() => vec![&here],
         "clean" | "restore" | "rm" => operands.to_vec(),
         "mv" => {
@@ -33,7 +33,7 @@ pub(super) fn record(verb: &str, args: &Args<'_>, words: &[Word], global: &Args<
         }
         "checkout" => match (behind(words, "--"), operands) {
             (Some(files @ [_, ..]), _) => files.iter().collect(),
-            _ if args.has("f force") => vec![&everything],
+            _ if args.has_begun("f force") => vec![&everything],
             (_, [first, files @ ..]) if !args.has("b B orphan") => {
                 // The first operand is usually a branch, but it may be a path.
                 let place = found.locate(first);
@@ -76,8 +76,8 @@ fn is_special(pathspec: &Word) -> bool {
 /// pattern matches `-f origin main`, `origin +HEAD:refs/heads/main` and the other spellings.
 fn push(args: &Args<'_>, words: &[Word], found: &mut Footprint) {
     let has_lease = words.iter().any(|word| word.text.starts_with("--force-w"));
-    let forces_all = args.has("f") || args.has_begun("force") || args.has_begun("mirror") || has_lease;
-    let deletes_all = args.has("d") || ["delete", "mirror", "prune"].into_iter().any(|name| args.has_begun(name));
+    let forces_all = args.has_begun("f force mirror") || has_lease;
+    let deletes_all = args.has_begun("d delete mirror prune");
     let mut operands = args.operands.iter().map(|word| word.text.as_str());
     let remote = operands.next().unwrap_or(ANY);
     let mut refspecs: Vec<&str> = operands.collect();
