@@ -167,11 +167,14 @@ impl Target {
     }
 }
 
+/// The directories in which Claude Code checks out further copies of the workspace.
+const WORKTREES: &str = ".claude/worktrees/*";
+
 /// Matches the paths of one action.
 pub struct Matcher<'a> {
     found: &'a Footprint,
     fuel: &'a Fuel,
-    /// The locations of the workspace. The list is empty if the workspace is unknown.
+    /// The locations of the workspace and of its worktrees. The list is empty if the workspace is unknown.
     workspaces: Vec<Names>,
     homes: Vec<Names>,
 }
@@ -180,7 +183,11 @@ impl<'a> Matcher<'a> {
     /// Creates a matcher whose work is charged to `fuel`.
     pub fn new(found: &'a Footprint, fuel: &'a Fuel) -> Self {
         let is_known = (1..=PATH_BYTES_MAX).contains(&found.workspace.len());
-        let workspaces = if is_known { locations(&found.workspace) } else { Vec::new() };
+        let mut workspaces = Vec::new();
+        if is_known {
+            workspaces = locations(&found.workspace);
+            workspaces.extend(locations(&format!("{}/{WORKTREES}", found.workspace)));
+        }
         Self { found, fuel, workspaces, homes: locations("~") }
     }
 

@@ -291,3 +291,9 @@ fn a_pattern_that_can_never_match_is_refused_with_a_hint() {
     }
     assert!(PatternList::parse(PatternRecord::Paths, &["a"; 33].join(",")).is_err());
 }
+
+#[test]
+fn patterns_for_the_workspace_also_apply_in_its_worktrees() {
+    let matching = ["rm .claude/worktrees/fix/db/schema/1.sql", "cd .claude/worktrees/fix && touch db/schema/2.sql"];
+    check(r#"changes_path["db/schema/"]"#, &matching, &["touch .claude/worktrees/fix/src/db/schema/a"]);
+}
