@@ -10,11 +10,12 @@
 
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::{fs, io};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use tokio::runtime::Runtime;
 use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet};
 
@@ -27,10 +28,19 @@ mod direct;
 const FILE_MODE: u32 = 0o600;
 /// Permissions of directories.
 const DIRECTORY_MODE: u32 = 0o700;
-/// Maximum number of concurrent reads from one disk. Each retried action reads its audit record, so a
-/// burst of retries could otherwise start hundreds of threads. Tokio then uses all of them in turn, so
-/// they never exit, and each keeps its own allocator heap.
-const READS_MAX: usize = 8;
+/// Maximum number of threads in [`READ_POOL`].
+const READ_THREADS_MAX: usize = 8;
+
+/// The thread pool that opens existing files and reads them. Only the blocking threads of this runtime are used.
+///
+/// Each retried action reads its audit record. In the node's own runtime, a burst of retries would start
+/// hundreds of threads, which never exit and each keep an allocator heap. A semaphore does not prevent this,
+/// because Tokio starts another thread whenever the previous one has finished its job but is not idle yet.
+static READ_POOL: LazyLock<Runtime> = LazyLock::new(|| {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.max_blocking_threads(READ_THREADS_MAX).thread_name("nethical-read");
+    builder.build().expect("a runtime without drivers needs no resources")
+});
 
 /// Returns a builder for directories that only their owner can access.
 fn private() -> fs::DirBuilder {
@@ -77,7 +87,6 @@ fn with_spare_capacity<T>(reserve: &Reserve, work: impl Fn() -> io::Result<T>) -
 pub struct RealDisk {
     root: Arc<Path>,
     reserve: Reserve,
-    reads: Arc<Semaphore>,
 }
 
 impl RealDisk {
@@ -89,7 +98,7 @@ impl RealDisk {
         if let Err(error) = fs::set_permissions(&root, fs::Permissions::from_mode(DIRECTORY_MODE)) {
             tracing::warn!(%error, directory = %root.display(), "cannot make the data directory private to this user");
         }
-        Ok(Self { root: root.into(), reserve: None, reads: Arc::new(Semaphore::new(READS_MAX)) })
+        Ok(Self { root: root.into(), reserve: None })
     }
 
     /// Uses the named file in the data directory as a space reserve. The file is shrunk whenever an
@@ -183,6 +192,13 @@ pub(super) async fn unblock<T: Send + 'static>(work: impl FnOnce() -> io::Result
     result_of(tokio::task::spawn_blocking(work).await).await
 }
 
+/// Runs `work` in the [`READ_POOL`]. Dropping the future cancels the work unless it has started.
+async fn unblock_read<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    let mut jobs = JoinSet::new();
+    jobs.spawn_blocking_on(work, READ_POOL.handle());
+    result_of(jobs.join_next().await.expect("the set has a job")).await
+}
+
 async fn result_of<T>(joined: Result<io::Result<T>, JoinError>) -> io::Result<T> {
     match joined {
         Ok(result) => result,
@@ -237,16 +253,15 @@ fn list_files(path: &Path) -> io::Result<Vec<String>> {
 impl Disk for RealDisk {
     fn open(&self, path: &str, create: bool) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
         let reserve = self.reserve.clone();
-        let reads = self.reads.clone();
-        self.unblock(path, move |path| Ok(Arc::new(RealFile::open(&path, create, reserve, reads)?) as Arc<dyn File>))
+        let path = self.resolve(path);
+        let open = move || Ok(Arc::new(RealFile::open(&path?, create, reserve)?) as Arc<dyn File>);
+        if create { Box::pin(unblock(open)) } else { Box::pin(unblock_read(open)) }
     }
 
     fn open_log(&self, path: &str, create: bool) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
         let reserve = self.reserve.clone();
-        // Replication must not wait behind the reads of audit queries.
-        let reads = Arc::new(Semaphore::new(READS_MAX));
         self.unblock(path, move |path| {
-            let cached = RealFile::open(&path, create, reserve, reads)?;
+            let cached = RealFile { is_log: true, ..RealFile::open(&path, create, reserve)? };
             Ok(match nethical_platform::open_direct(&path, LOG_BLOCK_BYTES as u32)? {
                 Some(direct) => Arc::new(direct::DirectFile::new(cached, direct)) as Arc<dyn File>,
                 None => Arc::new(cached),
@@ -292,14 +307,14 @@ const ZEROS_SYNCED_BYTES: u64 = 16 * ZEROS_BYTES;
 struct RealFile {
     file: Arc<fs::File>,
     reserve: Reserve,
-    /// Limits the concurrent reads. All files of a disk share it, except those of the write-ahead log.
-    reads: Arc<Semaphore>,
+    /// Whether the file belongs to the write-ahead log, whose reads must not wait behind audit queries.
+    is_log: bool,
 }
 
 impl RealFile {
-    fn open(path: &Path, create: bool, reserve: Reserve, reads: Arc<Semaphore>) -> io::Result<Self> {
+    fn open(path: &Path, create: bool, reserve: Reserve) -> io::Result<Self> {
         let open = || fs::OpenOptions::new().read(true).write(true).create(create).mode(FILE_MODE).open(path);
-        Ok(Self { file: Arc::new(with_spare_capacity(&reserve, open)?), reserve, reads })
+        Ok(Self { file: Arc::new(with_spare_capacity(&reserve, open)?), reserve, is_log: false })
     }
 
     fn unblock<T: Send + 'static>(
@@ -308,6 +323,14 @@ impl RealFile {
     ) -> BoxFuture<'static, io::Result<T>> {
         let file = self.file.clone();
         Box::pin(unblock(move || work(&file)))
+    }
+
+    fn unblock_read<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&fs::File) -> io::Result<T> + Send + 'static,
+    ) -> BoxFuture<'static, io::Result<T>> {
+        let file = self.file.clone();
+        if self.is_log { self.unblock(work) } else { Box::pin(unblock_read(move || work(&file))) }
     }
 }
 
@@ -331,27 +354,11 @@ fn read_fully(file: &fs::File, at: u64, length: usize) -> io::Result<Bytes> {
 
 impl File for RealFile {
     fn len(&self) -> BoxFuture<'static, io::Result<u64>> {
-        self.unblock(|file| Ok(file.metadata()?.len()))
+        self.unblock_read(|file| Ok(file.metadata()?.len()))
     }
 
     fn read_at(&self, at: u64, length: usize) -> BoxFuture<'static, io::Result<Bytes>> {
-        let reads = self.reads.clone();
-        let file = self.file.clone();
-        let read = async move {
-            // The permit moves to the thread, because a read continues if its future is dropped.
-            let permit = reads.acquire_owned().await;
-            unblock(move || {
-                let _permit = permit;
-                read_fully(&file, at, length)
-            })
-            .await
-        };
-        // A caller that stops polling its read must not keep a permit from other callers, so the wait has its
-        // own task. Dropping the set cancels that task.
-        Box::pin(async move {
-            let mut tasks = JoinSet::from_iter([read]);
-            result_of(tasks.join_next().await.expect("the set has a task")).await
-        })
+        self.unblock_read(move |file| read_fully(file, at, length))
     }
 
     fn write_at(&self, at: u64, data: Bytes) -> BoxFuture<'static, io::Result<()>> {
@@ -433,33 +440,23 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_of_reads_starts_few_threads() {
-        const LENGTH: usize = 2 * 1024 * 1024;
+    fn a_burst_of_reads_starts_no_threads_in_the_runtime_of_the_node() {
         let threads = Arc::new(AtomicUsize::new(0));
         let started = threads.clone();
         let mut builder = tokio::runtime::Builder::new_current_thread();
         builder.on_thread_start(move || _ = started.fetch_add(1, Ordering::Relaxed));
-
-        builder.build().unwrap().block_on(async {
-            let directory = tempfile::tempdir().unwrap();
-            let file = RealDisk::new(directory.path()).unwrap().open("file", true).await.unwrap();
-            file.set_len(LENGTH as u64).await.unwrap();
-            let reads = (0..400).map(|_| file.read_at(0, LENGTH).map(|read| read.unwrap().len()));
-            assert_eq!(futures::future::join_all(reads).await, [LENGTH; 400]);
-        });
-        // A thread releases its permit shortly before Tokio can reuse it, so there are some more threads.
-        assert!(threads.load(Ordering::Relaxed) <= 4 * READS_MAX, "{threads:?} threads");
-    }
-
-    #[tokio::test]
-    async fn reads_that_are_no_longer_polled_do_not_block_other_reads() {
         let directory = tempfile::tempdir().unwrap();
-        let file = RealDisk::new(directory.path()).unwrap().open("file", true).await.unwrap();
-        let mut parked: Vec<_> = (0..100 * READS_MAX).map(|_| file.read_at(0, 1)).collect();
-        parked.retain_mut(|read| read.now_or_never().is_none());
+        fs::write(directory.path().join("file"), "record").unwrap();
+        let disk = RealDisk::new(directory.path()).unwrap();
 
-        let read = tokio::time::timeout(std::time::Duration::from_secs(30), file.read_at(0, 1));
-        assert!(read.await.is_ok());
+        let read = |_| async {
+            let file = disk.open("file", false).await.unwrap();
+            file.read_at(0, file.len().await.unwrap() as usize).await.unwrap()
+        };
+        let records = builder.build().unwrap().block_on(futures::future::join_all((0..200).map(read)));
+
+        assert_eq!(records, ["record"; 200]);
+        assert_eq!(threads.load(Ordering::Relaxed), 0);
     }
 
     #[tokio::test]

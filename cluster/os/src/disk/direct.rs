@@ -154,7 +154,7 @@ mod tests {
 
     /// Opens a [`DirectFile`]. Without direct I/O, its writes use the page cache, but are still padded.
     fn open(path: &Path) -> Arc<dyn File> {
-        let cached = RealFile::open(path, true, None, Arc::new(tokio::sync::Semaphore::new(1))).unwrap();
+        let cached = RealFile::open(path, true, None).unwrap();
         let direct = nethical_platform::open_direct(path, LOG_BLOCK_BYTES as u32).unwrap();
         let direct = direct.unwrap_or_else(|| cached.file.try_clone().unwrap());
         Arc::new(DirectFile::new(cached, direct))
