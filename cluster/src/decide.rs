@@ -13,6 +13,7 @@ use nethical_protocol::error::Problem;
 use crate::decide::external::ExternalDetector;
 use crate::decide::keys::Keys;
 use crate::decide::observers::Observers;
+use crate::decide::scheduler::Scheduler;
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
 use crate::runtime::backup_state::BackupState;
@@ -30,6 +31,7 @@ pub mod propose;
 pub mod replica;
 pub mod reply;
 pub mod ring_keys;
+pub mod scheduler;
 
 /// Node-wide handles that a partition leader needs to make decisions.
 pub struct LeaderContext {
@@ -44,6 +46,7 @@ pub struct LeaderContext {
     pub keys: Arc<Keys>,
     pub observers: Arc<Observers>,
     pub detector: Arc<ExternalDetector>,
+    pub scheduler: Scheduler,
 }
 
 impl LeaderContext {

@@ -82,6 +82,12 @@ pub trait Clock: Send + Sync {
     /// Completes after `wait` of monotonic time.
     fn sleep(&self, wait: Duration) -> BoxFuture<'static, ()>;
 
+    /// Returns the CPU time that the calling thread has used. It is zero if computations take no time, as
+    /// in the simulator.
+    fn thread_cpu_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Returns `true` if all nodes read their wall-clock time from the same source, as in a
     /// development cluster. Their clocks then cannot disagree, even right after a jump.
     fn is_shared(&self) -> bool {

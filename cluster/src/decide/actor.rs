@@ -14,7 +14,6 @@ use std::time::Duration;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent};
-use nethical_env::run_blocking;
 use nethical_ledger::command::ActorKeys;
 use nethical_ledger::outcome::OutcomeV1;
 use nethical_protocol::error::{Code, Problem};
@@ -23,6 +22,7 @@ use nethical_protocol::limits::STALE_RETRIES_MAX;
 use nethical_protocol::sometimes;
 use nethical_raft::group::ProposeError;
 
+use crate::decide::LeaderContext;
 use crate::decide::actor::command::{BuiltCommand, Observations};
 use crate::decide::actor::repeated_denials::DenialCache;
 use crate::decide::actor::request::{ActionRequest, ActorReply, Envelope};
@@ -49,11 +49,6 @@ pub mod seal;
 pub mod supervisor;
 pub mod term;
 pub mod waiting;
-
-/// Maximum text size, in bytes, of an action that is evaluated directly on an async runtime thread.
-/// Evaluating this much takes about half a millisecond. Larger actions are evaluated on a separate
-/// thread pool, because they would otherwise delay heartbeats and other agents' actions.
-pub(crate) const INLINE_BYTES_MAX: usize = 16 * 1024;
 
 /// The ractor [`Actor`] implementation for an agent. All of its state is in [`AgentState`].
 pub struct AgentActor;
@@ -92,13 +87,16 @@ impl Actor for AgentActor {
         {
             request.scan = pending.finish().await.map(Arc::new);
         }
-        if envelope.text_bytes() <= INLINE_BYTES_MAX {
+        let LeaderContext { env, scheduler, .. } = &**state.leader_state.context();
+        let action = envelope.request_mut().map(|request| &request.action);
+        let Some(action) =
+            action.filter(|action| scheduler.must_offload(&*env.clock, &action.tenant, action.text_bytes()))
+        else {
             state.decide(myself, envelope);
             return Ok(());
-        }
-        // Large actions are rare. Box their future, so that it does not enlarge the future of every
-        // actor.
-        Box::pin(state.decide_in_pool(myself, envelope)).await
+        };
+        // Offloading is rare. Box its future, so that it does not enlarge the future of every actor.
+        Box::pin(state.decide_in_pool(action.tenant.clone(), myself, envelope)).await
     }
 }
 
@@ -133,7 +131,9 @@ impl AgentState {
             return Err(problem);
         }
         let asked = self.leader_state.now();
-        Ok((self.builder.build(&self.leader_state, request)?, asked))
+        let LeaderContext { env, scheduler, .. } = &**self.leader_state.context();
+        let build = || self.builder.build(&self.leader_state, request);
+        Ok((scheduler.measure(&*env.clock, &request.action.tenant, request.action.text_bytes(), build)?, asked))
     }
 
     /// Evaluates and proposes an action on a thread of the evaluation pool. The actor waits until
@@ -143,6 +143,7 @@ impl AgentState {
     /// Fails if the evaluation panicked. The actor then terminates as if it had panicked itself.
     async fn decide_in_pool(
         &mut self,
+        tenant: String,
         myself: ActorRef<Envelope>,
         envelope: Envelope,
     ) -> Result<(), ActorProcessingErr> {
@@ -156,8 +157,9 @@ impl AgentState {
             moved.decide(myself, envelope);
             moved.builder
         };
-        let builder = run_blocking(&*self.leader_state.context().env.evaluation_pool, work).await;
-        self.builder = builder.ok_or("the evaluation of a large action panicked")?;
+        let LeaderContext { env, scheduler, .. } = &**self.leader_state.context();
+        let builder = scheduler.offload(&*env.clock, &*env.evaluation_pool, &tenant, work).await;
+        self.builder = builder.ok_or("an offloaded evaluation panicked")?;
         Ok(())
     }
 

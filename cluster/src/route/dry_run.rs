@@ -22,6 +22,7 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::{MESSAGE_PAGE_BYTES_MAX, STALE_RETRIES_MAX};
 use nethical_protocol::size::page_len;
 
+use crate::decide::LeaderContext;
 use crate::decide::actor::command::{Builder, Evaluated};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::leaf;
@@ -124,7 +125,11 @@ impl DryRunRequestV1 {
     }
 }
 
-async fn dry_run_as_leader(router: &Router, leader_state: &LeaderState, actions: &[Action]) -> DryRunResponseV1 {
+async fn dry_run_as_leader(
+    router: &Arc<Router>,
+    leader_state: &Arc<LeaderState>,
+    actions: &[Action],
+) -> DryRunResponseV1 {
     let permits: Vec<_> = actions.iter().map(|action| leader_state.dry_runs.enter(&action.tenant)).collect();
     let mut scans = Vec::with_capacity(actions.len());
     for (action, permit) in actions.iter().zip(&permits) {
@@ -139,11 +144,11 @@ async fn dry_run_as_leader(router: &Router, leader_state: &LeaderState, actions:
         return Err(Problem::new(Code::NoQuorum, detail).retry_after_ms(500).into());
     }
     let mut answers: Vec<DryRunAnswer> = Vec::with_capacity(actions.len());
-    for ((action, permit), scan) in actions.iter().zip(&permits).zip(&scans) {
-        let result = permit
-            .as_ref()
-            .map_err(Clone::clone)
-            .and_then(|_| judge(router, leader_state, action, scan.as_ref(), now_ns));
+    for ((action, permit), scan) in actions.iter().zip(&permits).zip(scans) {
+        let result = match permit {
+            Ok(_) => schedule(router, leader_state, action, scan, now_ns).await,
+            Err(problem) => Err(problem.clone()),
+        };
         answers.push(DryRunAnswer { request_id: action.request_id.clone(), result });
         // Yield after each action, so that a large batch does not delay decisions on this node.
         tokio::task::yield_now().await;
@@ -175,6 +180,31 @@ async fn has_expired(leader_state: &LeaderState, now_ns: u64) -> bool {
         true
     };
     timeout(&*leader_state.context().env.clock, 2 * CONFIRM_TIMEOUT, expired).await.unwrap_or(false)
+}
+
+/// Calls [`judge`] on the thread that the scheduler selects.
+async fn schedule(
+    router: &Arc<Router>,
+    leader_state: &Arc<LeaderState>,
+    action: &Action,
+    scan: Option<ExternalScan>,
+    now_ns: u64,
+) -> Result<DryRunResult, Problem> {
+    let work = {
+        let router = router.clone();
+        let leader_state = leader_state.clone();
+        let action = action.clone();
+        move || {
+            let evaluate = || judge(&router, &leader_state, &action, scan.as_ref(), now_ns);
+            leader_state.context().scheduler.measure(&*router.env.clock, &action.tenant, action.text_bytes(), evaluate)
+        }
+    };
+    let LeaderContext { env, scheduler, .. } = &**leader_state.context();
+    if !scheduler.must_offload(&*env.clock, &action.tenant, action.text_bytes()) {
+        return work();
+    }
+    let result = scheduler.offload(&*env.clock, &*env.evaluation_pool, &action.tenant, work).await;
+    result.unwrap_or_else(|| Err(Problem::new(Code::Internal, "the task that performs the dry run panicked")))
 }
 
 /// Performs the dry run of one action. The action is evaluated again if the agent's state or the

@@ -25,13 +25,14 @@ use nethical_protocol::sometimes;
 
 use crate::audit::proofs::publish;
 use crate::audit::signing;
+use crate::decide::actor::redact;
 use crate::decide::actor::request::{ActorReply, ReturnedAction};
 use crate::decide::actor::term::LeaderState;
-use crate::decide::actor::{INLINE_BYTES_MAX, redact};
 use crate::decide::apply::AppliedEntry;
 use crate::decide::reply::{
     NameSources, ReplyOptions, check_obligations_known, decision_of, missing_user, name_unpriced,
 };
+use crate::decide::scheduler::INLINE_BYTES_MAX;
 use crate::quota::{lease, shortfall};
 use crate::replicas::leaders::wrong_partition_error;
 use crate::route::{Router, denial, external_spans};

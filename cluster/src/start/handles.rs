@@ -168,7 +168,7 @@ impl NodeHandles {
             observers = Observers { owns: agent_names; defaults: shadow, canary; }
             detector = ExternalDetector { uses: env, options, topology, prepared, rules; defaults: permits, health; }
             context = LeaderContext { uses: env, options, topology, prepared, clock_monitor, machine, backup, rules, keys,
-                observers, detector; }
+                observers, detector; defaults: scheduler; }
             replicas = LocalReplicas { uses: env, options, topology, machine, rpc, rules, backup; owns: wal; defaults:
                 control, partitions, audits, control_hint, acknowledged, lifecycles, mismatched; }
             repair = LogRepair { uses: env, options, topology, rpc, replicas; defaults: salvages; }

@@ -78,6 +78,10 @@ impl Clock for PastClock {
         self.host.sleep(wait)
     }
 
+    fn thread_cpu_time(&self) -> Duration {
+        self.host.thread_cpu_time()
+    }
+
     fn is_shared(&self) -> bool {
         true
     }

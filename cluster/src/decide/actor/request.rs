@@ -111,11 +111,6 @@ impl Envelope {
         self.request.as_mut()
     }
 
-    /// Returns the total size of the action's strings in bytes.
-    pub fn text_bytes(&self) -> usize {
-        self.request.as_ref().map_or(0, |request| request.action.text_bytes())
-    }
-
     /// Runs `evaluate` on the request, and returns the request with the result. If `evaluate`
     /// panics, the caller receives an `internal` error.
     pub fn open<T>(mut self, evaluate: impl FnOnce(&ActionRequest) -> T) -> (ActionRequest, T) {
