@@ -223,10 +223,11 @@ def _error_message(request: ToolCallRequest, error: NethicalError) -> ToolMessag
 
 
 def _shown(result: Any) -> Any:
-    """Return the content that the model will read from a tool result, which is a message or a command with messages."""
+    """Return the content that the model will read from a tool result: a message, a command, or a list of these."""
     if isinstance(result, ToolMessage):
         return result.content
-    return [message.content if isinstance(message, BaseMessage) else message for message in _messages(result)]
+    messages = [message for group in _message_lists(result) for message in group]
+    return [message.content if isinstance(message, BaseMessage) else message for message in messages]
 
 
 def _replace(result: Any, shown: Any) -> None:
@@ -234,30 +235,49 @@ def _replace(result: Any, shown: Any) -> None:
     if isinstance(result, ToolMessage):
         result.content = shown
         return
-    messages = _messages(result)
+    positions = [(group, index) for group in _message_lists(result) for index in range(len(group))]
     # A notice about redaction follows the last message, and is added to that message.
-    if len(shown) > len(messages) > 0:
+    if len(shown) > len(positions) > 0:
         *shown, last, notice = shown
         if isinstance(last, dict):
             shown.append(last | {"content": announced(last.get("content", ""), notice["text"])})
         else:
             shown.append(announced(last, notice["text"]))
-    for index, (message, content) in enumerate(zip(messages, shown)):
-        if isinstance(message, BaseMessage):
-            message.content = content
+    for (group, index), content in zip(positions, shown):
+        if isinstance(group[index], BaseMessage):
+            group[index].content = content
         else:
-            messages[index] = content
+            group[index] = content
 
 
-def _messages(command: Any) -> list[Any]:
-    """Return the list of messages in a LangGraph command, wrapping a single message in a list."""
-    update = getattr(command, "update", None)
-    if not isinstance(update, dict) or "messages" not in update:
-        return []
-    if not isinstance(update["messages"], list):
-        update["messages"] = [update["messages"]]
-    messages: list[Any] = update["messages"]
-    return messages
+def _message_lists(result: Any) -> list[list[Any]]:
+    """Return the lists of messages in a tool result. Changing their items changes the result."""
+    if isinstance(result, ToolMessage):
+        return [[result]]
+    if isinstance(result, list):
+        return [group for item in result for group in _message_lists(item)]
+
+    update = getattr(result, "update", None)
+    if isinstance(update, list) and any(map(_is_tool_message, update)):
+        return [update]
+    if isinstance(update, (list, tuple)) and all(isinstance(pair, tuple) and len(pair) == 2 for pair in update):
+        update = dict(update)
+    state = update if isinstance(update, dict) else getattr(update, "__dict__", {})
+
+    # A graph may keep its messages under any key, but LangGraph requires a tool message among them.
+    groups = []
+    for key, value in state.items():
+        group = value if isinstance(value, list) else [value]
+        if key == "messages" or any(map(_is_tool_message, group)):
+            # A message object is changed in place. Anything else needs a list in which it can be replaced.
+            if not isinstance(value, BaseMessage):
+                state[key] = group
+            groups.append(group)
+    return groups
+
+
+def _is_tool_message(value: Any) -> bool:
+    return isinstance(value, ToolMessage) or (isinstance(value, dict) and "tool_call_id" in value)
 
 
 def _failed(result: Any) -> bool:

@@ -172,6 +172,28 @@ def test_langchain_redacts_the_messages_of_a_command() -> None:
     assert (first.content, second) == ("[SECRET]", {"content": f"[SECRET]\n\n{NOTICE}"})
 
 
+def test_langchain_redacts_messages_in_every_form_of_result() -> None:
+    from types import SimpleNamespace
+
+    from langchain_core.messages import ToolMessage
+    from langgraph.types import Command
+
+    request = SimpleNamespace(tool_call={"name": "run", "args": {}}, runtime=None, override=lambda **_: None)
+    forms: list[Any] = [
+        lambda message: [message],
+        lambda message: [Command(goto="next"), Command(update={"messages": [message]})],
+        lambda message: Command(update={"history": [message], "count": 1}),
+        lambda message: Command(update=[message]),
+        lambda message: Command(update=[("messages", [message])]),
+        lambda message: Command(update=SimpleNamespace(messages=[message])),
+    ]
+    with FakeNode(redacts_secrets) as node:
+        for form in forms:
+            message = ToolMessage(SECRET, tool_call_id="c1")
+            result = node.guard().langchain().wrap_tool_call(request, lambda _, result=form(message): result)
+            assert message.content == f"[SECRET]\n\n{NOTICE}", result
+
+
 def test_openai_agents_read_redacted_results_and_errors() -> None:
     with FakeNode(redacts_secrets) as node:
         assert openai_output(node, "env", "agent") == f"key [SECRET]\n\n{NOTICE}"

@@ -203,7 +203,11 @@ function replaced(result: unknown, allowed: unknown): unknown {
   return result;
 }
 
-/** Returns the messages in a LangGraph command. */
-function messages(command: Json): Json[] {
-  return (isObject(command.update) ? [command.update.messages].flat() : []).filter(isObject);
+/** Returns the messages in a LangGraph command. A graph may keep them under any key that has a tool message. */
+function messages({ update }: Json): Json[] {
+  const entries: unknown[][] = Array.isArray(update) ? update.filter(Array.isArray) : Object.entries(update ?? {});
+  return entries.flatMap(([key, value]) => {
+    const all = [value].flat().filter(isObject);
+    return key === "messages" || all.some((message) => "tool_call_id" in message) ? all : [];
+  });
 }

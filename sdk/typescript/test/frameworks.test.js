@@ -87,6 +87,16 @@ test("LangChain", needsFrameworks, async (t) => {
   await checkPlaces(node, perform);
 });
 
+test("LangChain commands are redacted under any state key", async (t) => {
+  const node = await fakeNode(t, redactsSecrets);
+  const { wrapToolCall } = langchainMiddleware(node.guard(), Object);
+  for (const update of [(message) => ({ history: [message], count: 1 }), (message) => [["messages", [message]]]]) {
+    const message = { content: SECRET, tool_call_id: "c1" };
+    await wrapToolCall({ toolCall: { name: "run", args: {} } }, () => ({ update: update(message) }));
+    assert.match(message.content, /^\[SECRET\]/);
+  }
+});
+
 test("OpenAI Agents", needsFrameworks, async (t) => {
   const modules = await imported("@openai/agents");
   const [{ Agent, handoff, run, setTracingDisabled, tool, Usage, webSearchTool }] = modules;
