@@ -3,6 +3,7 @@
 //! The guard asks the cluster to authorize requests in both directions and to inspect the server's
 //! output. Messages that are allowed without changes are forwarded byte for byte.
 
+use std::ffi::OsStr;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
@@ -35,7 +36,7 @@ mod tests;
 
 use authorizer::Authorizer;
 use exchange::{Exchange, Step};
-use pins::Pins;
+use pins::{Pins, digest};
 
 /// Maximum size of a message, in bytes. A larger message cannot be checked, so the guard exits.
 const MESSAGE_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -71,7 +72,7 @@ pub struct GuardArgs {
     #[arg(long, default_value = "mcp", value_name = "NAME")]
     session: String,
     /// Name for the MCP server. Policies can refer to its tools as `NAME/tool`. Default: the name
-    /// of the server's command, or the host in --upstream.
+    /// of the server's command or the host in --upstream, followed by a digest of any arguments or of the URL.
     #[arg(long, value_name = "NAME")]
     server: Option<String>,
     /// Declare that the MCP server's environment already meets this obligation, such as sandbox. An
@@ -131,16 +132,24 @@ impl GuardArgs {
         Ok(())
     }
 
+    /// Returns the server's name, which is part of the names of its tools.
+    ///
+    /// Approvals and grants are bound to a tool's name, and one program such as `npx` can start many different
+    /// servers. A default name therefore ends with a digest of the URL, or of a command that has arguments.
     fn server(&self) -> String {
-        let program = self.command.first().map(Path::new).and_then(Path::file_stem);
-        let host = self.upstream.as_ref().and_then(Url::host_str).map(str::to_owned);
-        self.server.clone().or(host).or(program.map(|name| name.to_string_lossy().into_owned())).unwrap_or_default()
+        if let Some(server) = &self.server {
+            return server.clone();
+        }
+        let program = self.command.first().map(Path::new).and_then(Path::file_stem).map(OsStr::to_string_lossy);
+        let name = self.upstream.as_ref().and_then(Url::host_str).or(program.as_deref()).unwrap_or_default();
+        let identity: Vec<&str> =
+            self.upstream.iter().map(Url::as_str).chain(self.command.iter().map(String::as_str)).collect();
+        if self.command.len() == 1 { name.to_owned() } else { format!("{name}-{:.8}", digest(&identity)) }
     }
 
     /// Returns the file in `directory` that stores the server's pins, which are its tool
     /// definitions as they were first seen or last approved. Without `--server`, the server is
-    /// identified by its full command line or URL, because one program such as `npx` can start many
-    /// different servers.
+    /// identified by its full command line or URL.
     fn pins(&self, directory: &Path) -> Pins {
         let mut identity = vec![self.tenant.as_deref().unwrap_or_default(), self.agent.as_deref().unwrap_or_default()];
         match (&self.server, &self.upstream) {

@@ -89,7 +89,7 @@ fn guard() -> (Arc<Authorizer>, Arc<Cluster>) {
 /// Starts a guard that uses the mock cluster. All guards started by this function act for the same
 /// agent.
 fn started(cluster: &Arc<Cluster>, command: &str) -> Arc<Authorizer> {
-    let args = Line::parse_from(["guard", "--agent", "ann", "--tenant", "shop", "--", command, "-x"]).guard;
+    let args = Line::parse_from(["guard", "--agent", "ann", "--tenant", "shop", "--", command]).guard;
     Arc::new(Authorizer::with(cluster.clone(), &args, args.pins(cluster.directory.path())))
 }
 
@@ -454,4 +454,13 @@ fn replacing_one_field_preserves_the_other_fields() {
 async fn carriage_returns_cannot_split_a_line_into_two_messages() {
     let line = next(&mut &b"{\"params\":\r{}\r}\r\n"[..]).await.expect("a line");
     assert_eq!(line.as_deref(), Some("{\"params\": {} }\r\n"));
+}
+
+#[test]
+fn servers_that_start_with_the_same_program_or_host_get_different_names() {
+    let name = |line: &str| Line::parse_from(["guard"].into_iter().chain(line.split(' '))).guard.server();
+    assert_ne!(name("-- npx db staging"), name("-- npx db production"));
+    assert_ne!(name("--upstream http://127.0.0.1:3000/mcp"), name("--upstream http://127.0.0.1:3001/mcp"));
+    assert_eq!(name("-- ./books-mcp"), "books-mcp");
+    assert_eq!(name("--server books -- npx db staging"), "books");
 }
