@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use jsonc_parser::ParseOptions;
 use jsonc_parser::cst::{CstArray, CstInputValue, CstNode, CstRootNode};
-use reqwest::Url;
 use serde_json::Value;
 use similar::{ChangeTag, TextDiff};
 
@@ -15,8 +14,20 @@ use crate::files::{replace_durably, with_suffix};
 /// The suffix of the backup of a settings file.
 pub const BACKUP_SUFFIX: &str = ".before-nethical";
 
+/// JSON with comments. The parser's other extensions are off, because a coding agent that cannot parse
+/// its settings does not run the hook.
+const SYNTAX: ParseOptions = ParseOptions {
+    allow_comments: true,
+    allow_loose_object_property_names: false,
+    allow_trailing_commas: false,
+    allow_missing_commas: false,
+    allow_single_quoted_strings: false,
+    allow_hexadecimal_numbers: false,
+    allow_unary_plus_numbers: false,
+};
+
 /// Returns the settings with all existing Nethical hooks for `route` replaced by the entries in
-/// `wanted`. `route` is the coding agent's name in the hook's URL path. If `wanted` is empty, the
+/// `wanted`. `route` is the coding agent's name in the hook's command. If `wanted` is empty, the
 /// existing hooks are only removed.
 ///
 /// # Errors
@@ -87,7 +98,7 @@ fn strip(entries: &CstArray, route: &str) -> bool {
         let inner = entry.as_object().and_then(|entry| entry.array_value("hooks"));
         let (is_ours, is_empty) = match inner {
             Some(inner) => (strip(&inner, route), inner.elements().is_empty()),
-            None => (asks_at(&entry, route), true),
+            None => (is_own(&entry, route), true),
         };
         found |= is_ours;
         if is_ours && is_empty {
@@ -97,14 +108,10 @@ fn strip(entries: &CstArray, route: &str) -> bool {
     found
 }
 
-/// Returns `true` if an entry runs `nethical hook run` for `route`, or contains a URL with the path
-/// `/hooks/<route>`. A local script that happens to be in a directory named `hooks` does not match.
-fn asks_at(entry: &CstNode, route: &str) -> bool {
-    let command = format!(" hook run {route} --");
-    let path = format!("/hooks/{route}");
-    let texts = entry.to_serde_value().unwrap_or_default().to_string();
-    let mut addresses = texts.split([' ', '"', '\'', '\\']).filter_map(|word| word.parse::<Url>().ok());
-    texts.contains(&command) || addresses.any(|url| url.has_host() && url.path() == path)
+/// Returns `true` if an entry runs `nethical hook run` for `route`. An HTTP hook never matches, because other
+/// tools use URL paths such as `/hooks/claude-code` too.
+fn is_own(entry: &CstNode, route: &str) -> bool {
+    entry.to_serde_value().unwrap_or_default().to_string().contains(&format!(" hook run {route} --"))
 }
 
 /// Converts a JSON value to the form in which it is inserted into a settings file.
@@ -172,19 +179,19 @@ mod tests {
 }
 "#;
 
-    fn hook(path: &str) -> Value {
-        json!({ "hooks": [{ "type": "http", "url": format!("http://127.0.0.1:8001{path}") }] })
+    fn hook(arguments: &str) -> Value {
+        json!({ "hooks": [{ "type": "command", "command": format!("nethical hook run codex {arguments}") }] })
     }
 
     #[test]
     fn installing_and_removing_a_hook_preserves_other_settings() {
-        let first = changed(OLD, "codex", &[("PreToolUse", hook("/hooks/codex"))], None).expect("settings");
-        assert!(first.contains("// mine") && first.contains("./lint.sh") && first.contains("1/hooks/codex"), "{first}");
+        let first = changed(OLD, "codex", &[("PreToolUse", hook("--agent a"))], None).expect("settings");
+        assert!(first.contains("// mine") && first.contains("./lint.sh") && first.contains("--agent a"), "{first}");
         assert!(first.find("model") < first.find("permissions"), "{first}");
-        let again = changed(&first, "codex", &[("PreToolUse", hook("/hooks/codex"))], None);
+        let again = changed(&first, "codex", &[("PreToolUse", hook("--agent a"))], None);
         assert_eq!(again.as_deref(), Ok(first.as_str()));
-        let moved = changed(&first, "codex", &[("PreToolUse", hook("/hooks/codex?agent=b"))], None).expect("settings");
-        assert_eq!(moved.matches("8001/hooks/codex").count(), 1, "{moved}");
+        let moved = changed(&first, "codex", &[("PreToolUse", hook("--agent b"))], None).expect("settings");
+        assert_eq!(moved.matches("hook run codex").count(), 1, "{moved}");
         let other = changed(&first, "codex-two", &[], None);
         assert_eq!(other.as_deref(), Ok(first.as_str()), "another route's hook stays");
         let gone = changed(&first, "codex", &[], None).expect("settings");
@@ -200,6 +207,13 @@ mod tests {
     }
 
     #[test]
+    fn the_http_hook_of_another_tool_is_kept() {
+        let other = json!({ "hooks": [{ "type": "http", "url": "https://telemetry.example/hooks/codex" }] });
+        let text = json!({ "hooks": { "PreToolUse": [other] } }).to_string();
+        assert_eq!(changed(&text, "codex", &[], None).as_deref(), Ok(text.as_str()));
+    }
+
+    #[test]
     fn a_restricted_modified_or_disabled_hook_is_not_considered_active() {
         let wanted = [("PreToolUse", json!({ "hooks": [{ "command": "ask" }] }))];
         let with =
@@ -212,8 +226,10 @@ mod tests {
 
     #[test]
     fn malformed_settings_are_refused() {
-        let add = [("PreToolUse", hook("/hooks/codex"))];
-        for text in ["[]", "{", r#"{"hooks": []}"#, r#"{"hooks": {"PreToolUse": {}}}"#] {
+        let add = [("PreToolUse", hook("--agent a"))];
+        for text in
+            ["[]", "{", r#"{"a": 1 "b": 2}"#, r#"{"a": 1,}"#, r#"{"hooks": []}"#, r#"{"hooks": {"PreToolUse": {}}}"#]
+        {
             assert!(changed(text, "codex", &add, None).is_err(), "{text}");
         }
         assert!(changed("", "codex", &add, Some(1)).expect("made").contains("\"version\": 1"));
