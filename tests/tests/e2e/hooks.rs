@@ -236,6 +236,30 @@ fn the_installer_says_when_a_hook_stops_or_starts_enforcing() {
 }
 
 #[test]
+fn the_installer_warns_when_the_hooks_move_to_another_tenant() {
+    let user = User::new();
+    let install = |tenant: &str| {
+        let output = user.run(&format!("hook install claude-code --endpoint http://127.0.0.1:1 --tenant {tenant}"));
+        String::from_utf8_lossy(&output.stderr).into_owned()
+    };
+    assert!(!install("coding").contains("no longer apply"));
+    assert!(install("codng").contains("now use the tenant codng"));
+    assert!(!install("codng").contains("no longer apply"));
+}
+
+#[test]
+fn the_installer_fails_if_the_hook_could_not_work() {
+    let user = User::new();
+    let output = user.run("hook install claude-code --token-variable KEY");
+    assert_eq!(output.status.code(), Some(2), "{output:?}");
+
+    std::fs::create_dir_all(user.home().join(".claude")).expect("created");
+    std::fs::write(user.home().join(AGENTS[0].1), r#"{"disableAllHooks": true}"#).expect("written");
+    let output = user.run("hook install claude-code --endpoint http://127.0.0.1:1");
+    assert_eq!(output.status.code(), Some(3), "{output:?}");
+}
+
+#[test]
 fn environment_variables_cannot_redirect_an_installed_hook() {
     let user = User::new();
     let other = User::new();

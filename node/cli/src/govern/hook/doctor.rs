@@ -138,7 +138,7 @@ async fn check_settings(one: &Installed, hook: &Hook) -> (State, String) {
     let again = hook.install_command();
     if !one.is_currently_active() {
         hook.report_removal().await;
-        let repair = format!("Remove `disableAllHooks` if it is there, and run `{again}`.");
+        let repair = format!("Fix any JSON syntax errors, remove `disableAllHooks`, and run `{again}`.");
         return (State::Failed, format!("the hook in {settings} was removed, changed or disabled. {repair}"));
     }
     let is_off = |path: &&str| {

@@ -54,8 +54,8 @@ pub struct InstallArgs {
 pub struct UninstallArgs {
     #[command(flatten)]
     place: PlaceArgs,
-    /// Remove all hooks, and also delete the installed binary, the profile, your stored logins, and
-    /// the local node with its audit trail and keys.
+    /// Remove all hooks, and also delete the installed binary, the profile, your stored logins, the
+    /// pinned MCP tool definitions, and the local node with its audit trail and keys.
     #[arg(long, conflicts_with = "coder")]
     purge: bool,
 }
@@ -179,6 +179,13 @@ pub async fn install(args: InstallArgs, format: Format) -> anyhow::Result<()> {
     }
 
     remark(&format!("all hooks use {}, as saved in {}", new.profile.endpoints.join(","), layout.profile.display()));
+    if !saved.hooks.is_empty() && new.profile.tenant != saved.profile.tenant {
+        let tenant = new.profile.tenant.as_deref().unwrap_or("of their API key");
+        remark(&format!(
+            "warning: all hooks now use the tenant {tenant}, so the policy, limits and holds of their previous \
+             tenant no longer apply"
+        ));
+    }
     for one in &hooks {
         let agent = one.coder.route();
         if one.options.observe {
@@ -197,6 +204,11 @@ pub async fn install(args: InstallArgs, format: Format) -> anyhow::Result<()> {
         }
     }
     remark(if layout.is_system { SYSTEM_LIMITS } else { USER_LIMITS });
+    if let Some(one) = hooks.iter().find(|one| !one.is_currently_active()) {
+        let message =
+            format!("the hook is installed but will not run: remove `disableAllHooks` from {}", one.settings.display());
+        return Err(stop(Exit::Refused, message));
+    }
     Ok(())
 }
 
@@ -281,6 +293,13 @@ fn plan(args: &InstallArgs, layout: &Layout, saved: &Installation) -> anyhow::Re
     // A cluster is forgotten once its last hook has been uninstalled.
     let is_forgotten = saved.hooks.is_empty() && saved.profile.node_uid.is_none();
     new.profile = connection.apply(if is_forgotten { Profile::default() } else { saved.profile.clone() })?;
+    let is_local = new.profile.node_uid.is_some() || new.profile.endpoints.is_empty();
+    if is_local && args.connection.token_variable.is_some() {
+        return Err(stop(
+            Exit::Usage,
+            "--token-variable needs the --endpoint of a cluster; the local node creates its own API key",
+        ));
+    }
     Ok((new, hooks))
 }
 

@@ -36,7 +36,7 @@ pub fn changed(text: &str, route: &str, wanted: &[(&str, Value)], version: Optio
     if wanted.is_empty() && text.trim().is_empty() {
         return Ok(text.to_owned());
     }
-    let root = CstRootNode::parse(text, &ParseOptions::default()).map_err(|error| format!("invalid JSON: {error}"))?;
+    let root = CstRootNode::parse(text, &SYNTAX).map_err(|error| format!("invalid JSON: {error}"))?;
     let before = root.to_serde_value();
     let whole = root.object_value_or_create().ok_or("expected a JSON object")?;
     if let (Some(version), None, false) = (version, whole.get("version"), wanted.is_empty()) {
@@ -74,14 +74,20 @@ fn unordered(mut settings: Option<Value>) -> Option<Value> {
 
 /// Returns `true` if the settings run the commands of all entries in `wanted`, for all tools.
 pub fn runs(text: &str, wanted: &[(&str, Value)]) -> bool {
-    let root = CstRootNode::parse(text, &ParseOptions::default()).ok();
+    let root = CstRootNode::parse(text, &SYNTAX).ok();
     let settings = root.and_then(|root| root.to_serde_value()).unwrap_or_default();
     let has = |event: &str, own: &Value| {
         let entries = settings["hooks"][event].as_array().into_iter().flatten();
-        let mut for_all = entries.filter(|entry| matches!(entry["matcher"].as_str(), None | Some("" | "*")));
-        for_all.any(|entry| commands(own).all(|wanted| commands(entry).any(|found| found == wanted)))
+        let for_all = entries.filter(|entry| matches!(entry["matcher"].as_str(), None | Some("" | "*")));
+        let mut blocking = for_all.filter(|entry| !runs_in_background(entry));
+        blocking.any(|entry| commands(own).all(|wanted| commands(entry).any(|found| found == wanted)))
     };
     settings["disableAllHooks"] != true && wanted.iter().all(|(event, own)| has(event, own))
+}
+
+/// Returns `true` if the coding agent would not wait for a hook of this entry.
+fn runs_in_background(entry: &Value) -> bool {
+    entry["hooks"].as_array().into_iter().flatten().any(|hook| hook["async"] == true)
 }
 
 /// Returns the shell commands of a hook entry.
@@ -195,15 +201,8 @@ mod tests {
         let other = changed(&first, "codex-two", &[], None);
         assert_eq!(other.as_deref(), Ok(first.as_str()), "another route's hook stays");
         let gone = changed(&first, "codex", &[], None).expect("settings");
-        let value = |text: &str| CstRootNode::parse(text, &ParseOptions::default()).expect("JSON").to_serde_value();
+        let value = |text: &str| CstRootNode::parse(text, &SYNTAX).expect("JSON").to_serde_value();
         assert_eq!(value(&gone), value(OLD));
-    }
-
-    #[test]
-    fn reinstalling_keeps_the_position_of_an_unchanged_hook() {
-        let own = json!({ "hooks": [{ "command": "n hook run codex --profile p" }] });
-        let text = json!({ "hooks": { "PreToolUse": [own, { "hooks": [{ "command": "lint" }] }] } }).to_string();
-        assert_eq!(changed(&text, "codex", &[("PreToolUse", own)], None).as_deref(), Ok(text.as_str()));
     }
 
     #[test]
@@ -211,6 +210,13 @@ mod tests {
         let other = json!({ "hooks": [{ "type": "http", "url": "https://telemetry.example/hooks/codex" }] });
         let text = json!({ "hooks": { "PreToolUse": [other] } }).to_string();
         assert_eq!(changed(&text, "codex", &[], None).as_deref(), Ok(text.as_str()));
+    }
+
+    #[test]
+    fn reinstalling_keeps_the_position_of_an_unchanged_hook() {
+        let own = json!({ "hooks": [{ "command": "n hook run codex --profile p" }] });
+        let text = json!({ "hooks": { "PreToolUse": [own, { "hooks": [{ "command": "lint" }] }] } }).to_string();
+        assert_eq!(changed(&text, "codex", &[("PreToolUse", own)], None).as_deref(), Ok(text.as_str()));
     }
 
     #[test]
@@ -222,6 +228,8 @@ mod tests {
         assert!(with(own, "") && !with(own, r#", "disableAllHooks": true"#) && !with("", ""));
         assert!(!with(r#"{"matcher": "Never", "hooks": [{"command": "ask"}]}"#, ""));
         assert!(!with(r#"{"hooks": [{"command": "ask --observe"}]}"#, ""));
+        assert!(!with(r#"{"hooks": [{"command": "ask", "async": true}]}"#, ""));
+        assert!(!with(own, ","), "a coding agent cannot parse a trailing comma");
     }
 
     #[test]
