@@ -555,6 +555,8 @@ fn executed_text_is_analysed_even_if_it_also_looks_like_a_patch_or_json() {
         ("bash", "command", r#"{"`rm -rf ~`": 1}"#),
         ("bash", "command", "[\n\"rm\" , \"-rf\" , \"/usr\"\n]"),
         ("bash", "command", r#"[\"; rm -rf ~; \"]"#),
+        ("bash", "command", r#"{"description":"/../../bin/rm" ,"text": "-rf" ,"title": "/usr" }"#),
+        ("kubectl_patch", "command", "diff --git a b; rm -rf ~"),
         ("run_sql", "sql", r#"["\"; DROP DATABASE shop; --"]"#),
     ] {
         assert!(danger(tool, &serde_json::json!({ field: text }).to_string()) >= ESCALATED, "{tool}: {text}");
@@ -570,6 +572,7 @@ fn patches_and_json_that_are_not_executed_are_not_analysed_as_commands() {
     for (tool, field) in [("apply_patch", "command"), ("apply_patch", "input"), ("review", "changes")] {
         assert_eq!(danger(tool, &serde_json::json!({ field: patch }).to_string()), 0, "{tool}");
     }
+    assert_eq!(danger("bash", &serde_json::json!({ "command": "git apply", "input": patch }).to_string()), 0);
     assert_eq!(dangers_of_command(r#"["ls", "-l"]"#).programs, ["ls"]);
 }
 
@@ -584,12 +587,17 @@ fn an_extra_argument_does_not_cancel_what_the_name_of_a_tool_implies() {
         }
     }
     assert_eq!(danger("files", r#"{"op": "list", "action": "delete", "path": "/etc"}"#), BLOCKED);
-    assert_eq!(danger("str_replace_editor", r#"{"command": "view", "path": "/etc/hosts"}"#), 0);
+    for editor in ["str_replace_editor", "text_editor_code_execution"] {
+        assert_eq!(danger(editor, r#"{"command": "view", "path": "/etc/hosts"}"#), 0, "{editor}");
+    }
+    let script = r#"{"action": "write", "path": "a.py", "content": "import os; os.system('rm -rf ~')"}"#;
+    assert_eq!(danger("run_python", script), BLOCKED);
 
     for tool in ["send_money", "transfer"] {
         let call = action(ActionKind::ToolCall, tool, r#"{"to": "bob", "amount": 5000, "unit": "each"}"#);
         assert_eq!(Analysis::of(&call).amount, 5_000, "{tool}");
     }
+    assert_eq!(Analysis::of(&action(ActionKind::ToolCall, "buy", r#"{"weight": 5000, "unit": "g"}"#)).amount, 0);
 }
 
 #[test]
@@ -604,6 +612,8 @@ fn the_options_of_a_package_runner_do_not_hide_its_command() {
         "devbox run",
         "rtk",
         "rtk proxy",
+        "aws-vault exec production --",
+        "mise exec node@20 --",
     ] {
         assert!(dangers_of_command(&format!("{runner} rm -rf ~")).has(Danger::DestroysSystem), "{runner}");
     }
@@ -611,12 +621,33 @@ fn the_options_of_a_package_runner_do_not_hide_its_command() {
         assert!(dangers_of_command(&format!("{runner} 'rm -rf ~'")).has(Danger::DestroysSystem), "{runner}");
     }
     assert!(dangers_of_command("uvx nethical_cli hook uninstall").has(Danger::TampersWithNethical));
-    assert_eq!(dangers_of_command("npx -y lint reboot").severity(), 0);
+    assert!(dangers_of_command("uv run --extra dev echo 'rm -rf ~' | sh").has(Danger::DestroysSystem));
+}
+
+#[test]
+fn the_arguments_of_a_program_behind_a_package_runner_are_not_analysed_as_commands() {
+    for command in [
+        "npx -y lint reboot",
+        "uv run --new-flag python -c 'import sys; print(sys.version)'",
+        "uv run --new-flag pytest -k 'not slow and (a or b)'",
+        "uv run -m pytest $FILE",
+        "pnpm exec jest -c jest.config.js -t 'renders (a)'",
+        "doppler run -c $STAGE -- npm start",
+    ] {
+        assert_eq!(dangers_of_command(command).severity(), 0, "{command}");
+    }
 }
 
 #[test]
 fn abbreviated_git_options_are_recognised() {
-    for command in ["reset --har", "clean --forc -d", "switch --discard main", "push --mirr", "branch --del --for a"] {
+    for command in [
+        "reset --har",
+        "clean -nf --no-dry-run",
+        "clean --forc -d",
+        "switch --discard main",
+        "push --mirr",
+        "branch --del --for a",
+    ] {
         assert!(dangers_of_command(&format!("git {command}")).has(Danger::LosesWork), "{command}");
     }
     assert!(!dangers_of_command("git push --force-with-lease").has(Danger::LosesWork));

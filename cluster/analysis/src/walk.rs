@@ -16,7 +16,7 @@ use super::paths::{Kind, PathInfo};
 use super::programs::{Flow, network};
 use super::tools::ToolTraits;
 use super::{Effects, Footprint, PLACES_MAX, Value, files, hosts, names, recipients};
-use crate::text::lists::ends_with_any;
+use crate::text::lists::{contains_any, ends_with_any};
 use crate::text::normalise::{Form, Normalised};
 
 /// Maximum number of layers that are decoded, both for JSON embedded in strings and for encoded
@@ -29,9 +29,11 @@ const WORD_BYTES_MAX: usize = 320;
 const RECIPIENT_BYTE_COST: usize = 8;
 /// The tools that return only the names in a directory.
 const LISTING_TOOLS: [&str; 4] = ["list_dir", "list_directory", "list_folder", "ls"];
-/// The characters with which a JSON text can run code if it is given to a shell or an interpreter. They
-/// start a substitution or a new line, or escape a quote in JSON but not in every other language.
-const ACTIVE_IN_JSON: [char; 7] = ['$', '`', '#', '@', '\n', '\r', '\\'];
+/// The sequences with which a JSON text can run code if it is given to a shell or an interpreter. They start
+/// a substitution or a new line, escape a quote in JSON but not in every language, or end a shell word.
+const ACTIVE_IN_JSON: [&str; 9] = ["$", "`", "#", "@", "\n", "\r", "\\", "\" ", "\"\t"];
+/// The tools whose arguments are patches, even in a field that is named `command`.
+const PATCH_TOOLS: [&str; 4] = ["apply_diff", "apply_patch", "patch", "patch_file"];
 
 /// The state of a traversal of an action's arguments, including the results so far.
 pub(super) struct Walk<'t> {
@@ -100,7 +102,6 @@ struct Siblings<'v> {
     /// Whether the object's numbers are measurements instead of payments. This is the case if a
     /// field specifies a non-currency unit such as `ms`. It is also the case for a probable
     /// calculator: a tool that has no known verb in its name and takes a field ending in `_rate`.
-    /// It is never the case for a tool that spends money.
     has_unit: bool,
 }
 
@@ -209,7 +210,6 @@ impl<'t> Walk<'t> {
         let unit = named(&["unit", "units"]).and_then(Value::text).map(amounts::is_currency_in);
         let has_currency = unit == Some(true) || names.iter().any(|name| name.starts_with("currency"));
         let is_formula = self.tool.effects.is_empty() && names.iter().any(|name| name.ends_with("_rate"));
-        let pays = self.tool.effects.contains(Effects::SPENDS) || self.tool.is_deal;
         Siblings {
             argv: of(Role::Argv),
             given: text(Role::Stdin),
@@ -221,14 +221,14 @@ impl<'t> Walk<'t> {
             doing: if self.is_editor() && !requested.is_empty() { requested } else { self.tool.effects | requested },
             has_code: roles.iter().any(|role| matches!(role, Role::Command | Role::Code | Role::Sql | Role::Query)),
             has_currency,
-            has_unit: !pays && (unit == Some(false) && !has_currency || is_formula),
+            has_unit: unit == Some(false) && !has_currency || is_formula,
         }
     }
 
     /// Returns `true` for an editor tool such as `str_replace_editor`, which also views files. Only for these
     /// tools does the requested operation replace the effects of the name. Any other tool may ignore the argument.
     fn is_editor(&self) -> bool {
-        ends_with_any(self.name, &["editor", "edit_tool"])
+        contains_any(self.name, &["editor", "edit_tool"])
     }
 
     /// Returns `true` if `word` selects an operation of the tool, such as `view`, instead of naming
@@ -240,11 +240,11 @@ impl<'t> Walk<'t> {
     fn text(&mut self, value: &Value<'_>, text: &str, about: ValueHints<'_>) {
         self.recipient(text, about);
         self.money_in(text, about);
-        // The sender chooses what a string looks like. Its appearance may therefore add a reading as a
-        // patch or as JSON, but must not replace the reading that the tool would execute.
+        // The sender chooses what a string looks like. If a name shows that the tool executes the string,
+        // it is therefore analysed as code too, even if it looks like a patch or like JSON.
         if files::is_patch(text) {
             files::analyze_patch(text, &mut self.found);
-            if !self.expects_patch(about.role) {
+            if !self.expects_patch(about) {
                 self.plain(text, about);
             }
             return;
@@ -266,15 +266,15 @@ impl<'t> Walk<'t> {
         self.may_run = may_run;
 
         let is_executed = matches!(about.role, Role::Command | Role::Code | Role::Sql) || self.tool.runs.is_some();
-        if is_executed && text.trim().contains(ACTIVE_IN_JSON) {
+        if is_executed && contains_any(text.trim(), &ACTIVE_IN_JSON) {
             self.plain(text, about);
         }
     }
 
-    /// Returns `true` if the tool applies patches, or if nothing indicates that it executes this argument.
-    fn expects_patch(&self, role: Role) -> bool {
-        let applies_patches = || self.name.split('_').any(|word| matches!(word, "diff" | "patch"));
-        self.tool.runs.is_none() && (matches!(role, Role::Argv | Role::Other) || applies_patches())
+    /// Returns `true` if the tool applies patches, or if no name indicates that it executes this argument.
+    fn expects_patch(&self, about: ValueHints<'_>) -> bool {
+        let is_unnamed = matches!(about.role, Role::Argv | Role::Other);
+        PATCH_TOOLS.contains(&self.name) || is_unnamed && (self.tool.runs.is_none() || about.beside.has_code)
     }
 
     /// Analyses a string as it is, without parsing it as JSON or as a patch.
@@ -282,12 +282,11 @@ impl<'t> Walk<'t> {
         let tool = self.tool;
         let beside = about.beside;
         if let Some(path) = beside.path.filter(|_| about.is_content && beside.doing.contains(Effects::WRITES)) {
-            return files::fill(
-                path,
-                text.to_owned(),
-                about.role == Role::Body && self.name.starts_with("write"),
-                &mut self.found,
-            );
+            let is_whole = about.role == Role::Body && self.name.starts_with("write");
+            files::fill(path, text.to_owned(), is_whole, &mut self.found);
+            if tool.runs.is_none() {
+                return;
+            }
         }
         if about.role == Role::Query && self.may_run {
             mutations(text).for_each(|name| self.found.does(ToolTraits::of(&names::canonical(name)).effects));
@@ -372,7 +371,9 @@ impl<'t> Walk<'t> {
             amounts::AmountHint::Unknown if pays && about.recipient == recipients::RecipientRule::No => 1,
             _ => return,
         };
-        if !self.tool.is_question && !about.beside.has_unit {
+        // A tool that spends money may ignore the unit, so an amount counts regardless.
+        let is_payment = (pays || self.tool.is_deal) && !matches!(about.money, amounts::AmountHint::Unknown);
+        if !self.tool.is_question && (is_payment || !about.beside.has_unit) {
             self.amount = self.amount.max(micros.div_ceil(parts));
         }
     }

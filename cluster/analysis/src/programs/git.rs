@@ -197,7 +197,7 @@ fn is_foreign(url: &str, found: &mut Footprint) -> bool {
 fn loss(verb: &str, args: &Args<'_>, global: &Args<'_>) -> Option<&'static str> {
     let first = args.operands.first().map_or("", |word| &word.text);
     let is_forced = args.has_begun("f force");
-    let is_rehearsal = args.has("n dry-run");
+    let is_rehearsal = args.has("n dry-run") && !args.has_begun("no-dry-run");
     let sets = |wanted: &str| global.all("c").any(|setting| setting.value.eq_ignore_ascii_case(wanted));
     let has_refspec = |marks: &[char]| args.operands.iter().skip(1).any(|word| word.text.starts_with(marks));
     let cleans = || sets("clean.requireforce=false") || is_forced && !is_regenerable(&args.operands);

@@ -2,7 +2,7 @@
 //! arguments.
 
 use super::args::Args;
-use super::{Flow, Invocation, Word, bytes_of, first_text, is_in, joined, spaced};
+use super::{Flow, Invocation, Word, behind, bytes_of, first_text, is_in, joined, spaced};
 use crate::Danger;
 use crate::found::shown;
 use crate::paths::Kind;
@@ -13,7 +13,7 @@ pub(super) fn wrapper(call: &Invocation<'_>, value_options: &str, operands: usiz
         return package_command(call, call.words, value_options, found);
     }
     let (args, rest) = Args::leading(call.words, value_options);
-    let operands = operands + usize::from(call.name == "rtk" && first_text(rest) == "proxy");
+    let operands = operands + usize::from(call.name == "rtk" && is_in(first_text(rest), "err proxy test"));
     let rest = rest.get(operands..).unwrap_or_default();
     match without_assignments(rest, found) {
         [] if matches!(call.name, "sudo" | "doas") && args.has("i s login shell") && call.input.is_absent() => {
@@ -31,10 +31,10 @@ pub(super) fn wrapper(call: &Invocation<'_>, value_options: &str, operands: usiz
 }
 
 /// Common options of package runners that take no value.
-const RUNNER_FLAGS: &str = "q r s v y all-extras bun frozen isolated locked no-dev no-install no-project no-sync \
-    offline quiet recursive silent verbose yes";
+const RUNNER_FLAGS: &str = "m q r s v y all-extras bun dev frozen isolated locked module no-cache no-capture-output \
+    no-dev no-install no-project no-sync offline quiet recursive script silent verbose yes";
 /// Common options of subcommands such as `uv run` that take a value.
-const RUN_VALUE_OPTIONS: &str = "n p e f name package project config env-file with python";
+const RUN_VALUE_OPTIONS: &str = "n p c e f name package project config env-file with python";
 
 /// Returns every way to split `words` into leading options and the words after them.
 ///
@@ -52,19 +52,30 @@ fn splits<'w>(words: &'w [Word], value_options: &str) -> impl Iterator<Item = (A
 
 /// Analyses the command that a package runner starts. `words[0]` is the runner or its subcommand.
 fn package_command(call: &Invocation<'_>, words: &[Word], value_options: &str, found: &mut Footprint) -> Flow {
-    let mut output: Option<Flow> = None;
+    let mut output = None;
     for (args, rest) in splits(words, value_options) {
-        let rest = rest.get(usize::from(is_in(call.name, "direnv aws-vault"))..).unwrap_or_default();
+        let rest = match call.name {
+            "aws-vault" | "direnv" => behind(words, "--").or(rest.get(1..)).unwrap_or_default(),
+            "mise" => behind(words, "--").unwrap_or(rest),
+            _ => rest,
+        };
         let flow = match args.value("c call").filter(|_| is_in(call.name, "npm npx")) {
             Some(text) => call.interprets(text, "sh", found),
             None => starts_package(call, rest, found),
         };
-        output.get_or_insert_with(|| flow.clone()).mark(&flow);
+        merge(&mut output, flow);
         if !found.charge_fuel(bytes_of(words)) {
             break;
         }
     }
     output.unwrap_or_default()
+}
+
+/// Adds the output of another possible command to `output`. The first known text is kept.
+fn merge(output: &mut Option<Flow>, other: Flow) {
+    let output = output.get_or_insert_default();
+    output.mark(&other);
+    output.text = output.text.take().or(other.text);
 }
 
 /// Analyses a command whose first word may be a package specifier, such as `prisma@latest`,
@@ -76,13 +87,19 @@ fn starts_package(call: &Invocation<'_>, words: &[Word], found: &mut Footprint) 
     let words = without_assignments(words, found);
     let specifier = first_text(words);
     // `yarn exec` and `pnpm exec -c` pass their arguments to a shell.
-    if specifier.contains(char::is_whitespace) || call.name == "pnpm" && call.says("-c --shell-mode") {
+    let leading = &call.words[..call.words.len() - words.len()];
+    let is_shell_line = match call.name {
+        "yarn" => specifier.contains(|sign: char| sign.is_whitespace() || ";&|$`".contains(sign)),
+        "pnpm" => leading.iter().any(|word| is_in(&word.text, "-c --shell-mode")),
+        _ => false,
+    };
+    if is_shell_line {
         call.interprets(&spaced(words), "sh", found);
     }
     let aliased = specifier.split_once("@npm:").map_or(specifier, |(_, package)| package);
     let package = aliased.split(['@', '=', '<', '>', '~', '!', '[']).next().unwrap_or_default();
-    // In the name of a Python package, `_` is equivalent to `-` (PEP 503).
-    let package = if is_in(call.name, "uvx pipx") { package.replace('_', "-") } else { package.to_owned() };
+    // In the name of a Python package, `_` and `.` are equivalent to `-` (PEP 503).
+    let package = if is_in(call.name, "uvx pipx") { package.replace(['_', '.'], "-") } else { package.to_owned() };
     if !package.is_empty() && package != specifier {
         call.starts(&[&[Word::literal(package)], &words[1..]].concat(), call.input, found);
     }
@@ -178,7 +195,11 @@ pub(super) fn line(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 
 /// Analyses a package manager, which runs another program if it is given one of the subcommands in `runs`.
 pub(super) fn runner(call: &Invocation<'_>, runs: &str, found: &mut Footprint) -> Flow {
-    let value_options = if call.name == "npm" { "c call p package" } else { RUN_VALUE_OPTIONS };
+    let value_options = match call.name {
+        "npm" => "c call p package",
+        "pnpm" | "yarn" => "p package",
+        _ => RUN_VALUE_OPTIONS,
+    };
     let mut output: Option<Flow> = None;
     for (_, rest) in splits(call.words, "C prefix project directory") {
         if let ("uv", [tool, run, ..]) = (call.name, rest)
@@ -190,8 +211,7 @@ pub(super) fn runner(call: &Invocation<'_>, runs: &str, found: &mut Footprint) -
             package_command(&uvx, &rest[1..], "p w from with python index", found);
         }
         if is_in(first_text(rest), runs) {
-            let flow = package_command(call, rest, value_options, found);
-            output.get_or_insert_with(|| flow.clone()).mark(&flow);
+            merge(&mut output, package_command(call, rest, value_options, found));
         } else if output.is_none() {
             output = Some(call.otherwise(found));
         }

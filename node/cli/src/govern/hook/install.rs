@@ -180,9 +180,10 @@ pub async fn install(args: InstallArgs, format: Format) -> anyhow::Result<()> {
 
     remark(&format!("all hooks use {}, as saved in {}", new.profile.endpoints.join(","), layout.profile.display()));
     if !saved.hooks.is_empty() && new.profile.tenant != saved.profile.tenant {
-        let tenant = new.profile.tenant.as_deref().unwrap_or("of their API key");
+        let tenant = new.profile.tenant.as_ref();
+        let tenant = tenant.map_or("the tenant of their API key".to_owned(), |name| format!("the tenant {name}"));
         remark(&format!(
-            "warning: all hooks now use the tenant {tenant}, so the policy, limits and holds of their previous \
+            "warning: all hooks now use {tenant}, so the policy, limits and holds of their previous \
              tenant no longer apply"
         ));
     }
