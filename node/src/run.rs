@@ -354,6 +354,7 @@ fn env(
     )?);
     let blocking_pool = Arc::new(nethical_os::disk::RealBlockingPool::default());
     let evaluation_pool = Arc::new(nethical_os::disk::RealBlockingPool::new(worker_threads()));
+    let small_evaluation_pool = Arc::new(nethical_os::disk::RealBlockingPool::new(worker_threads()));
     let policy_sandbox = Arc::new(crate::policy_sandbox::new(clock.clone()));
     let backup = config.backup_location().map(|location| backup::open_stores(&location, &clock)).transpose()?;
     let scope = scope.clone();
@@ -373,6 +374,7 @@ fn env(
             directory,
             blocking_pool,
             evaluation_pool,
+            small_evaluation_pool,
             policy_sandbox,
             backup,
         },

@@ -54,6 +54,8 @@ pub struct Env {
     /// Runs the evaluation of actions that contain long strings. This pool is separate from
     /// `blocking_pool`, so that decisions never wait for maintenance work.
     pub evaluation_pool: Arc<dyn BlockingPool>,
+    /// Evaluates the small actions of tenants whose recent evaluations were slow.
+    pub small_evaluation_pool: Arc<dyn BlockingPool>,
     /// The sandbox in which untrusted policy bundles are validated.
     pub policy_sandbox: Arc<dyn sandbox::Sandbox>,
     /// The object stores for the cluster's backup, if a backup is configured.

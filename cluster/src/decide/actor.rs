@@ -16,6 +16,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent};
 use nethical_ledger::command::ActorKeys;
 use nethical_ledger::outcome::OutcomeV1;
+use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, Slot};
 use nethical_protocol::limits::STALE_RETRIES_MAX;
@@ -96,7 +97,7 @@ impl Actor for AgentActor {
             return Ok(());
         };
         // Offloading is rare. Box its future, so that it does not enlarge the future of every actor.
-        Box::pin(state.decide_in_pool(action.tenant.clone(), myself, envelope)).await
+        Box::pin(state.decide_in_pool(action.clone(), myself, envelope)).await
     }
 }
 
@@ -136,14 +137,14 @@ impl AgentState {
         Ok((scheduler.measure(&*env.clock, &request.action.tenant, request.action.text_bytes(), build)?, asked))
     }
 
-    /// Evaluates and proposes an action on a thread of the evaluation pool. The actor waits until
+    /// Evaluates and proposes an action on a thread of an evaluation pool. The actor waits until
     /// the command has been proposed, which keeps the agent's actions in order.
     ///
     /// # Errors
     /// Fails if the evaluation panicked. The actor then terminates as if it had panicked itself.
     async fn decide_in_pool(
         &mut self,
-        tenant: String,
+        action: Arc<Action>,
         myself: ActorRef<Envelope>,
         envelope: Envelope,
     ) -> Result<(), ActorProcessingErr> {
@@ -158,7 +159,7 @@ impl AgentState {
             moved.builder
         };
         let LeaderContext { env, scheduler, .. } = &**self.leader_state.context();
-        let builder = scheduler.offload(&*env.clock, &*env.evaluation_pool, &tenant, work).await;
+        let builder = scheduler.offload(&*env.clock, &action.tenant, action.text_bytes(), work).await;
         self.builder = builder.ok_or("an offloaded evaluation panicked")?;
         Ok(())
     }

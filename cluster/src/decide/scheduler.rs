@@ -1,11 +1,12 @@
-//! Decides where an action is evaluated: directly on an async runtime thread, or on the evaluation pool.
+//! Decides where an action is evaluated: directly on an async runtime thread, or on a thread pool.
 //!
 //! Most evaluations take less time than a handoff to another thread. A long one on a runtime thread would
-//! delay heartbeats and other tenants' actions, so large actions are *offloaded* to the pool. A small action
+//! delay heartbeats and other tenants' actions, so large actions are *offloaded* to a pool. A small action
 //! can be slow too, for example a shell script whose functions call each other, but this shows only
 //! afterwards. A tenant whose small action was slow therefore has all its actions offloaded for a while.
 //!
-//! Each tenant has at most one job in the pool's queue, so the pool serves the tenants round-robin.
+//! Small actions have their own pool, because a large action can occupy a thread for over a second. Each
+//! tenant has at most one job in a pool's queue, so each pool serves the tenants round-robin.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,22 +27,31 @@ const OFFLOAD_FACTOR: u32 = 10;
 /// The longest time for which a tenant stays offloaded after its last slow evaluation.
 const OFFLOAD_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Schedules the evaluations of one node. It tracks only tenants that are offloaded or wait for the pool.
-#[derive(Debug, Default)]
-pub struct Scheduler(Mutex<BTreeMap<String, TenantState>>);
+/// Schedules the evaluations of one node. It tracks only tenants that are offloaded or wait for a pool.
+pub struct Scheduler {
+    /// The pools for small and for large actions.
+    pools: [Arc<dyn BlockingPool>; 2],
+    tenants: Mutex<BTreeMap<String, TenantState>>,
+}
 
 #[derive(Debug, Default)]
 struct TenantState {
     /// The monotonic time until which small actions are offloaded too.
     offloaded_until: Duration,
-    /// Locked by the tenant's job that is in the pool's queue.
-    queue_slot: Arc<tokio::sync::Mutex<()>>,
+    /// One lock for each pool, which is held by the tenant's job in that pool's queue.
+    queue_slots: [Arc<tokio::sync::Mutex<()>>; 2],
 }
 
 impl Scheduler {
+    /// Creates a scheduler that offloads small actions to `small_pool` and large ones to `large_pool`.
+    pub fn new(small_pool: Arc<dyn BlockingPool>, large_pool: Arc<dyn BlockingPool>) -> Self {
+        Self { pools: [small_pool, large_pool], tenants: Mutex::default() }
+    }
+
     /// Returns `true` if an action with `bytes` of text must be evaluated through [`Scheduler::offload`].
     pub fn must_offload(&self, clock: &dyn Clock, tenant: &str, bytes: usize) -> bool {
-        bytes > INLINE_BYTES_MAX || self.0.lock().get(tenant).is_some_and(|state| clock.now() < state.offloaded_until)
+        bytes > INLINE_BYTES_MAX
+            || self.tenants.lock().get(tenant).is_some_and(|state| clock.now() < state.offloaded_until)
     }
 
     /// Calls `evaluate` on the current thread. If it is slow although the action has few `bytes`, the
@@ -60,28 +70,32 @@ impl Scheduler {
         result
     }
 
-    /// Runs `work` on `pool` once the tenant's earlier jobs have started. Returns `None` if it panics.
+    /// Runs `work` on the pool for actions with `bytes` of text, once the tenant's earlier jobs in that pool
+    /// have started. Returns `None` if it panics.
     pub async fn offload<T: Send + 'static>(
         &self,
         clock: &dyn Clock,
-        pool: &dyn BlockingPool,
         tenant: &str,
+        bytes: usize,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let queue_slot = self.update(tenant, clock.now(), |state| state.queue_slot.clone()).lock_owned().await;
+        let pool = usize::from(bytes > INLINE_BYTES_MAX);
+        let queue_slot = self.update(tenant, clock.now(), |state| state.queue_slots[pool].clone()).lock_owned().await;
         let start = move || {
             drop(queue_slot);
             work()
         };
-        run_blocking(pool, start).await
+        run_blocking(&*self.pools[pool], start).await
     }
 
     fn update<T>(&self, tenant: &str, now: Duration, change: impl FnOnce(&mut TenantState) -> T) -> T {
-        let mut tenants = self.0.lock();
+        let mut tenants = self.tenants.lock();
         if let Some(state) = tenants.get_mut(tenant) {
             return change(state);
         }
-        tenants.retain(|_, state| now < state.offloaded_until || Arc::strong_count(&state.queue_slot) > 1);
+        tenants.retain(|_, state| {
+            now < state.offloaded_until || state.queue_slots.iter().any(|slot| Arc::strong_count(slot) > 1)
+        });
         change(tenants.entry(tenant.to_owned()).or_default())
     }
 }
@@ -130,7 +144,7 @@ mod tests {
 
     #[test]
     fn a_slow_evaluation_of_a_small_action_offloads_its_tenant_for_a_while() {
-        let scheduler = Scheduler::default();
+        let scheduler = Scheduler::new(Arc::new(ManualPool::default()), Arc::new(ManualPool::default()));
         let clock = BusyClock::default();
         let evaluate = |bytes, time| scheduler.measure(&clock, "noisy", bytes, || *clock.0.lock() += time);
 
@@ -149,13 +163,15 @@ mod tests {
 
     #[test]
     fn a_tenant_has_only_one_job_in_the_queue_of_the_pool() {
-        let scheduler = Scheduler::default();
+        let pool = Arc::new(ManualPool::default());
+        let scheduler = Scheduler::new(pool.clone(), Arc::new(ManualPool::default()));
         let clock = BusyClock::default();
-        let pool = ManualPool::default();
+        let mut large = Box::pin(scheduler.offload(&clock, "quiet", INLINE_BYTES_MAX + 1, || ()));
+        assert!((&mut large).now_or_never().is_none(), "it waits in the other pool, and delays no small action");
         let started = Arc::new(Mutex::new(Vec::new()));
         let mut jobs = ["noisy", "noisy", "noisy", "quiet"].map(|tenant| {
             let started = started.clone();
-            Box::pin(scheduler.offload(&clock, &pool, tenant, move || started.lock().push(tenant)))
+            Box::pin(scheduler.offload(&clock, tenant, 200, move || started.lock().push(tenant)))
         });
 
         for _ in 0..jobs.len() {

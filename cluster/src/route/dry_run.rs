@@ -203,7 +203,7 @@ async fn schedule(
     if !scheduler.must_offload(&*env.clock, &action.tenant, action.text_bytes()) {
         return work();
     }
-    let result = scheduler.offload(&*env.clock, &*env.evaluation_pool, &action.tenant, work).await;
+    let result = scheduler.offload(&*env.clock, &action.tenant, action.text_bytes(), work).await;
     result.unwrap_or_else(|| Err(Problem::new(Code::Internal, "the task that performs the dry run panicked")))
 }
 

@@ -35,6 +35,7 @@ use crate::decide::keys::Keys;
 use crate::decide::observers::Observers;
 use crate::decide::observers::agent_names::AgentNames;
 use crate::decide::ring_keys::KekStore;
+use crate::decide::scheduler::Scheduler;
 use crate::erasure::{self, Erasure};
 use crate::holds::{self, Holds};
 use crate::membership::{self, Membership};
@@ -153,6 +154,7 @@ impl NodeHandles {
         let options = Arc::new(options);
         let keyring = LiveKeyring::new(keyring);
         let agent_names = AgentNames::new(env.kv.clone());
+        let scheduler = Scheduler::new(env.small_evaluation_pool.clone(), env.evaluation_pool.clone());
         let clock_monitor = Arc::new(ClockMonitor::new(options.clock_jump_max_s));
         let machine = Arc::<MachineStatus>::default();
         let index_cache = IndexCache::new(INDEX_CACHE_BYTES_MAX);
@@ -168,7 +170,7 @@ impl NodeHandles {
             observers = Observers { owns: agent_names; defaults: shadow, canary; }
             detector = ExternalDetector { uses: env, options, topology, prepared, rules; defaults: permits, health; }
             context = LeaderContext { uses: env, options, topology, prepared, clock_monitor, machine, backup, rules, keys,
-                observers, detector; defaults: scheduler; }
+                observers, detector; owns: scheduler; }
             replicas = LocalReplicas { uses: env, options, topology, machine, rpc, rules, backup; owns: wal; defaults:
                 control, partitions, audits, control_hint, acknowledged, lifecycles, mismatched; }
             repair = LogRepair { uses: env, options, topology, rpc, replicas; defaults: salvages; }
