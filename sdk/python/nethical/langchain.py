@@ -246,6 +246,10 @@ def _replace(result: Any, shown: Any) -> None:
     for (group, index), content in zip(positions, shown):
         if isinstance(group[index], BaseMessage):
             group[index].content = content
+        elif isinstance(group[index], dict) and isinstance(content, dict):
+            replacement = dict(content)
+            group[index].clear()
+            group[index].update(replacement)
         else:
             group[index] = content
 
@@ -269,8 +273,8 @@ def _message_lists(result: Any) -> list[list[Any]]:
     for key, value in state.items():
         group = value if isinstance(value, list) else [value]
         if key == "messages" or any(map(_is_tool_message, group)):
-            # A message object is changed in place. Anything else needs a list in which it can be replaced.
-            if not isinstance(value, BaseMessage):
+            # A message object or dictionary is changed in place. A string needs a list in which it can be replaced.
+            if not isinstance(value, (BaseMessage, dict)):
                 state[key] = group
             groups.append(group)
     return groups

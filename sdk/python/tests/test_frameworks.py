@@ -193,6 +193,10 @@ def test_langchain_redacts_messages_in_every_form_of_result() -> None:
             result = node.guard().langchain().wrap_tool_call(request, lambda _, result=form(message): result)
             assert message.content == f"[SECRET]\n\n{NOTICE}", result
 
+        update = {"pending": {"tool_call_id": "c1", "content": SECRET}}
+        node.guard().langchain().wrap_tool_call(request, lambda _: Command(update=update))
+        assert update == {"pending": {"tool_call_id": "c1", "content": f"[SECRET]\n\n{NOTICE}"}}
+
 
 def test_openai_agents_read_redacted_results_and_errors() -> None:
     with FakeNode(redacts_secrets) as node:
