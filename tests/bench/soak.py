@@ -28,7 +28,7 @@ from workload import small_action
 TENANT = "soak"
 AGENTS = 10_000
 #: The actions per second of each phase, and the actions in each request.
-PHASES = {"sustained": (1_000, 1), "peak": (5_000, 20)}
+PHASES = {"sustained": (1_000, 1), "peak": (5_000, 50)}
 #: The time that is reserved for starting the cluster and creating the keys, in seconds.
 SETUP_S = 120
 #: The time limit for one attempt and for all attempts of a request, in seconds.
