@@ -41,7 +41,6 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::Semaphore;
 
 use nethical_cluster::admission::floods::Floods;
@@ -181,9 +180,9 @@ impl CpuLimiter {
             return work.await;
         }
         let mut measured = poll_fn(|context| {
-            let before = thread_time();
+            let before = self.clock.thread_cpu_time();
             let polled = work.as_mut().poll(context);
-            *used += thread_time().saturating_sub(before);
+            *used += self.clock.thread_cpu_time().saturating_sub(before);
             polled
         });
         loop {
@@ -252,10 +251,6 @@ pub fn is_padded(used: Duration, weight: u32) -> bool {
 /// Estimates the CPU time needed to receive a request and send a response of `bytes` bytes.
 pub fn transfer_time(bytes: u64) -> Duration {
     TRANSFER + Duration::from_nanos(bytes.saturating_mul(TRANSFER_BYTE_NS))
-}
-
-fn thread_time() -> Duration {
-    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
 
 #[cfg(test)]
