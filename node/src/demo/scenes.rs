@@ -381,7 +381,7 @@ impl Demo<'_> {
 
     /// Compares all responses in the client's ledger with the audit trail.
     async fn compare_with_trail(&mut self, admin: &Admin, quarantined_ns: u64) -> anyhow::Result<()> {
-        let trail = compare::recorded(admin).await.context("reading the audit trail")?;
+        let trail = compare::recorded(admin, None).await.context("reading the audit trail")?;
         let received = self.ledger.received();
         let broken = [
             recorded::acknowledged_decisions_are_recorded_once(&received, &trail),

@@ -37,7 +37,12 @@ struct Report {
 pub async fn run(journal: &Path, endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
     let records = journal::read(journal)?;
     let (sent, acknowledged) = split(&records);
-    let mut own = recorded(&endpoint.connect()?).await?;
+    let admin = endpoint.connect()?;
+    let mut own = Vec::new();
+    // Other tenants may have far more records than can be read in a reasonable time.
+    for tenant in tenants(&records) {
+        own.extend(recorded(&admin, Some(tenant)).await?);
+    }
     own.retain(|record| sent.contains(record.request_id.as_str()));
     let known: BTreeSet<&str> = acknowledged.iter().map(|record| record.request_id.as_str()).collect();
     let unacknowledged = own.iter().filter(|record| !known.contains(record.request_id.as_str())).count();
@@ -72,9 +77,21 @@ fn split(records: &[Record]) -> (BTreeSet<&str>, Vec<DecisionRecord>) {
     (sent, answered)
 }
 
-/// Reads all decisions in the audit trail, page by page, through one node.
-pub async fn recorded(admin: &Admin) -> anyhow::Result<Vec<DecisionRecord>> {
-    let query = EntryQuery { limit: Some(1_000), order: Some("asc".to_owned()), ..Default::default() };
+/// Returns the tenants of the requests in a journal.
+fn tenants(records: &[Record]) -> BTreeSet<&str> {
+    records
+        .iter()
+        .filter_map(|record| match record {
+            Record::Sent { tenant, .. } => Some(tenant.as_str()),
+            Record::Answered { .. } | Record::Failed { .. } => None,
+        })
+        .collect()
+}
+
+/// Reads the decisions of one tenant, or of all tenants, from the audit trail through one node.
+pub async fn recorded(admin: &Admin, tenant: Option<&str>) -> anyhow::Result<Vec<DecisionRecord>> {
+    let tenant = tenant.map(str::to_owned);
+    let query = EntryQuery { tenant, limit: Some(1_000), order: Some("asc".to_owned()), ..Default::default() };
     let mut records = Vec::new();
     let mut pages = Pages::of(admin.clone(), query);
     for _ in 0..PAGES_MAX {
@@ -120,5 +137,6 @@ mod tests {
         let (sent, received) = split(&records);
         assert_eq!((sent.len(), received.len()), (2, 1));
         assert_eq!(received[0].decision_id, "2.1.0");
+        assert_eq!(tenants(&records), BTreeSet::from(["t"]));
     }
 }
