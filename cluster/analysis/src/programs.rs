@@ -379,7 +379,7 @@ fn unknown(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
             files::remove(call, found);
         }
     }
-    Flow::default()
+    wrappers::unknown(call, found)
 }
 
 /// The usual paths of shells.

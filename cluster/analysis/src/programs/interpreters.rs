@@ -117,6 +117,10 @@ pub(super) fn interpreter(
     }
     match rest.first() {
         None if args.has("help version V v") => Flow::default(),
+        Some(script) if script.text.contains("node_modules/.bin/") => {
+            call.script(script, found);
+            call.runs(rest, call.input, found)
+        }
         Some(script) if script.text != "-" && script.text != "/dev/stdin" => call.script(script, found),
         _ => call.interprets_stdin(language, found),
     }

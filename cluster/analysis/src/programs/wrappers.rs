@@ -5,6 +5,7 @@ use super::args::Args;
 use super::{Flow, Invocation, Word, behind, bytes_of, first_text, is_in, joined, spaced};
 use crate::Danger;
 use crate::found::shown;
+use crate::knowledge::Knowledge;
 use crate::paths::Kind;
 use crate::{Effects, Footprint};
 
@@ -28,6 +29,35 @@ pub(super) fn wrapper(call: &Invocation<'_>, value_options: &str, operands: usiz
             call.starts(words, call.input, found)
         }
     }
+}
+
+/// Arguments that commonly precede the command that a wrapper runs.
+const COMMAND_MARKERS: &str = "-- -c --command --exec --run";
+
+/// Analyses the command in the arguments of an unknown program, as in `nix develop -c rm -rf src`, and
+/// returns the flags of its output.
+///
+/// There are too many wrappers to list. To avoid false positives, the command must follow one of the
+/// [`COMMAND_MARKERS`] and start with a known program.
+pub(super) fn unknown(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let mut output = Flow::default();
+    let is_known = |program: &str| Knowledge::built_in().programs(&super::name(program)).next().is_some();
+    for (at, marker) in call.words.iter().enumerate().filter(|(_, word)| is_in(&word.text, COMMAND_MARKERS)) {
+        let command = &call.words[at + 1..];
+        let line = first_text(command);
+        match line.split_once(char::is_whitespace) {
+            None if is_known(line) => {
+                output.mark(&call.runs(command, call.input, found));
+                break;
+            }
+            // After `-c` or `--`, a single argument with spaces is more often a sentence than a command line.
+            Some((program, _)) if marker.text.len() > 2 && is_known(program.trim_end_matches(';')) => {
+                output.mark(&call.interprets(line, "sh", found));
+            }
+            _ => {}
+        }
+    }
+    output
 }
 
 /// Common options of package runners that take no value.
@@ -212,14 +242,34 @@ pub(super) fn runner(call: &Invocation<'_>, runs: &str, found: &mut Footprint) -
         }
         if is_in(first_text(rest), runs) {
             merge(&mut output, package_command(call, rest, value_options, found));
-        } else if output.is_none() {
-            output = Some(call.otherwise(found));
+        } else {
+            let output = output.get_or_insert_with(|| call.otherwise(found));
+            if is_in(call.name, "bun pnpm yarn") {
+                output.mark(&implicit_command(call, rest, found));
+            }
         }
         if !found.check_fuel() {
             break;
         }
     }
     output.unwrap_or_default()
+}
+
+/// Subcommands of `bun`, `pnpm` and `yarn` that must not be mistaken for programs of the same name.
+const PACKAGE_SUBCOMMANDS: &str = "add cache config create env i import install link list ls patch remove rm set start \
+    test un uninstall unlink up update upgrade";
+
+/// Analyses a subcommand of `bun`, `pnpm` or `yarn`, which run a package's program of that name if there is no
+/// such subcommand or script. For example, `yarn rimraf src` is short for `yarn exec rimraf src`.
+fn implicit_command(call: &Invocation<'_>, words: &[Word], found: &mut Footprint) -> Flow {
+    let nested = match words {
+        [] => return Flow::default(),
+        [first, ..] if is_in(&first.text, PACKAGE_SUBCOMMANDS) => return Flow::default(),
+        [first, rest @ ..] if first.text == "run" => rest,
+        [first, _, rest @ ..] if is_in(&first.text, "workspace workspaces") => rest,
+        _ => return starts_package(call, words, found),
+    };
+    call.runs(&[&[Word::from(call.name)], nested].concat(), call.input, found)
 }
 
 /// The `tmux` subcommands that take a command line.
