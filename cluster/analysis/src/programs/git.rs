@@ -1,5 +1,6 @@
 //! Analyses `git`, in particular the commands that discard uncommitted work or shared commits.
 
+mod commands;
 mod losses;
 mod reach;
 
@@ -13,7 +14,6 @@ use crate::Danger;
 use crate::environment::FileState;
 use crate::hosts::HostScope;
 use crate::paths::{Kind, PathInfo};
-use crate::text::lists::starts_with_any;
 use crate::{Effects, Footprint};
 
 /// The global options (before the subcommand) that take a value.
@@ -21,18 +21,6 @@ const GLOBAL_VALUE_OPTIONS: &str = "C c git-dir work-tree namespace config-env s
 /// Subcommands that modify a repository's files or commits.
 const CHANGING: &str =
     "add am apply checkout cherry-pick clean commit init merge mv pull rebase reset restore revert rm switch";
-/// Prefixes of the configuration keys whose values `git` runs as commands.
-const PROGRAMS: [&str; 9] = [
-    "alias.",
-    "core.pager",
-    "core.editor",
-    "core.sshcommand",
-    "core.fsmonitor",
-    "sequence.editor",
-    "diff.external",
-    "credential.helper",
-    "pager.",
-];
 
 /// Records that the action irreversibly loses changes or commits.
 pub(super) fn lost(found: &mut Footprint, why: impl Display) {
@@ -43,19 +31,14 @@ pub(super) fn lost(found: &mut Footprint, why: impl Display) {
 pub(super) fn git(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let (global, rest) = Args::leading(call.words, GLOBAL_VALUE_OPTIONS);
     for setting in global.all("c") {
-        let (name, value) = setting.value.split_once('=').unwrap_or_default();
-        let name = name.to_ascii_lowercase();
-        if name.starts_with("alias.") && !value.starts_with('!') {
-            call.interprets(&format!("git {value}"), "sh", found);
-        } else if starts_with_any(&name, &PROGRAMS) {
-            call.interprets(value.trim_start_matches('!'), "sh", found);
-        }
+        commands::in_setting(call, setting.value, found);
     }
     let Some(verb) = rest.first().map(|word| word.text.to_ascii_lowercase()) else { return Flow::default() };
     let args = Args::new(rest, value_options(&verb));
     if args.has("help") || global.has("help version") {
         return Flow::default();
     }
+    commands::in_options(call, &verb, &args, rest, found);
     if let Some(directory) = global.value("C work-tree").filter(|_| is_in(&verb, CHANGING)) {
         super::changes::may_change("git", &Word::from(directory), found);
     }
@@ -87,6 +70,9 @@ fn value_options(verb: &str) -> &'static str {
         "rebase" => "x s X exec onto strategy",
         "push" => "o push-option repo receive-pack",
         "clean" => "e exclude",
+        "clone" => "c u config upload-pack",
+        "difftool" => "x",
+        "grep" => "O",
         "worktree" => "b B reason",
         _ => "",
     }
@@ -131,10 +117,6 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
         "bisect" if operands.first().is_some_and(|word| word.text == "run") => {
             return call.runs(&rest[2..], call.input, found);
         }
-        "rebase" => {
-            found.does(Effects::WRITES);
-            args.all("x exec").for_each(|choice| drop(call.interprets(choice.value, "sh", found)));
-        }
         "status" | "log" | "diff" | "show" | "blame" | "grep" | "shortlog" | "describe" | "rev-parse" => {
             found.does(Effects::READS);
             return Flow { has_files: true, ..Flow::default() };
@@ -154,7 +136,7 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
             if name == "core.hookspath" && value.text.starts_with(['/', '~']) {
                 found.danger(Danger::InstallsPersistence, "makes git run the hooks of another directory");
             }
-            if starts_with_any(&name, &PROGRAMS) {
+            if commands::is_command_key(&name) {
                 call.interprets(value.text.trim_start_matches('!'), "sh", found);
             }
         }

