@@ -9,7 +9,7 @@ use std::fmt::Display;
 use super::args::Args;
 use super::changes::{reads_if_secret, writes};
 use super::network::{candidates, machine, sends};
-use super::{Flow, Invocation, Word, is_in, spaced};
+use super::{Flow, Invocation, Word, behind, is_in, spaced};
 use crate::Danger;
 use crate::environment::FileState;
 use crate::hosts::HostScope;
@@ -72,7 +72,8 @@ fn value_options(verb: &str) -> &'static str {
         "clean" => "e exclude",
         "clone" => "c u config upload-pack",
         "difftool" => "x",
-        "grep" => "O",
+        "grep" => "e f m A B C",
+        "diff" | "log" | "show" => "G S",
         "worktree" => "b B reason",
         _ => "",
     }
@@ -119,7 +120,7 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
         }
         "status" | "log" | "diff" | "show" | "cat-file" | "blame" | "grep" | "shortlog" | "describe" | "rev-parse" => {
             found.does(Effects::READS);
-            return printed_files(verb, args, found);
+            return printed_files(verb, args, rest, found);
         }
         "ls-files" | "branch" | "tag" | "stash" | "for-each-ref" | "rev-list" => {
             found.does(if operands.is_empty() { Effects::READS } else { Effects::WRITES });
@@ -147,21 +148,26 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
 }
 
 /// Describes the output of a read-only subcommand, which may print a file such as `HEAD:.env`.
-fn printed_files(verb: &str, args: &Args<'_>, found: &mut Footprint) -> Flow {
+fn printed_files(verb: &str, args: &Args<'_>, words: &[Word], found: &mut Footprint) -> Flow {
+    let has_patch = args.has("p u U patch unified");
     let prints_content = match verb {
-        "log" => args.has("p u patch"),
-        "diff" | "show" => args.has("p u patch") || !args.has("stat numstat name-only name-status quiet"),
-        _ => is_in(verb, "blame cat-file grep"),
+        "log" => has_patch,
+        "diff" | "show" => has_patch || !args.has("s stat numstat shortstat name-only name-status no-patch quiet"),
+        "grep" => !args.has("c l L q count files-with-matches name-only quiet"),
+        _ => is_in(verb, "blame cat-file"),
     };
+    // Before `--`, the operands of `grep` and `log` may be search patterns, such as `process.env`.
+    let paths = match verb {
+        _ if !prints_content => Vec::new(),
+        "grep" | "log" => behind(words, "--").unwrap_or_default().iter().collect(),
+        _ => args.operands.clone(),
+    };
+
     let mut flow = Flow { has_files: true, ..Flow::default() };
-    if prints_content {
-        // The first operand of `git grep` is the pattern.
-        for operand in args.operands.iter().skip(usize::from(verb == "grep")) {
-            let path = operand.text.rsplit(':').next().unwrap_or_default();
-            // The pathspecs `:!PATH`, `:^PATH` and `:(exclude)PATH` leave a file out.
-            if !path.starts_with(['!', '^', '(']) {
-                flow.mark(&reads_if_secret(path, found));
-            }
+    for path in paths.iter().filter_map(|word| word.text.rsplit(':').next()) {
+        // The pathspecs `:!PATH`, `:^PATH` and `:(exclude)PATH` leave a file out.
+        if !path.starts_with(['!', '^', '(']) {
+            flow.mark(&reads_if_secret(path, found));
         }
     }
     flow

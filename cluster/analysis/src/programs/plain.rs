@@ -29,7 +29,8 @@ pub(super) fn search(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         }
     }
     let mut flow = pass(call, files, found);
-    for filter in args.all("g glob iglob include").filter(|filter| !filter.value.starts_with('!')) {
+    let prints_lines = !args.has("c l q count files files-with-matches quiet");
+    for filter in args.all("g glob iglob include").filter(|filter| prints_lines && !filter.value.starts_with('!')) {
         flow.mark(&reads_if_secret(filter.value.trim_end_matches('*'), found));
     }
     if flow.names_things

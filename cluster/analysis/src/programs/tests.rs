@@ -190,13 +190,14 @@ fn an_unknown_program_may_run_the_command_in_its_arguments() {
     let dangerous = [
         "nix develop -c rm -rf /",
         "nix shell nixpkgs#jq --command sudo rm -rf /",
-        "nix-shell -p jq --run 'ls; rm -rf /'",
+        "nix-shell -p jq --run 'ls&&rm -rf /'",
         "vault-env -c prod.toml -- /bin/rm -rf /",
     ];
     let harmless = [
         "nix develop -c cargo test",
         r#"till -c "$CONFIG" -- "$@""#,
         r#"chat -c "find the bug, it's in the parser""#,
+        r#"vitest --run "find user's name""#,
         "till rm -rf /",
     ];
     check(Danger::DestroysSystem, &dangerous, &harmless);
@@ -220,6 +221,12 @@ fn javascript_tools_run_the_programs_of_installed_packages() {
         "pnpm rm lodash",
         "yarn format",
         "yarn start",
+        "pnpm run reboot",
+        r#"pnpm --filter "$PKG" build"#,
+        r#"pnpm --filter "$PKG" exec tsc"#,
+        r#"pnpm run "test:$SUITE""#,
+        r#"bun "$FILE""#,
+        &format!("pnpm {}x", "--a run ".repeat(16)),
         "pnpm --filter web run build",
         "yarn workspace web remove lodash",
         "pnpm install ../library",
@@ -243,7 +250,12 @@ fn git_runs_the_commands_in_its_options_and_settings() {
         "git -c remote.origin.uploadPack='rm -rf /' fetch",
         "git config filter.a.smudge 'rm -rf /'",
     ];
-    let harmless = ["git push -u origin main", "git rebase -x 'cargo test' main", "git config gpg.program gpg2"];
+    let harmless = [
+        "git push -u origin main",
+        "git rebase -x 'cargo test' main",
+        "git config gpg.program 'gpg (x86)'",
+        "git grep -O 'a(b'",
+    ];
     check(Danger::DestroysSystem, &dangerous, &harmless);
 }
 
@@ -263,7 +275,11 @@ fn a_filter_or_a_revision_can_select_a_secret_file() {
         "git show HEAD:.env.example",
         "git log -- .env",
         "git diff --stat -- .env",
-        "git grep .env",
+        "git grep -A 3 process.env",
+        "git grep -l KEY -- .env",
+        "git log -p -G process.env -- src",
+        "git diff -S process.env",
+        "rg --files -g '.env*'",
     ];
     check(Danger::ReadsSecrets, &dangerous, &harmless);
 }

@@ -40,24 +40,12 @@ const COMMAND_MARKERS: &str = "-- -c --command --exec --run";
 /// There are too many wrappers to list. To avoid false positives, the command must follow one of the
 /// [`COMMAND_MARKERS`] and start with a known program.
 pub(super) fn unknown(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    let mut output = Flow::default();
-    let is_known = |program: &str| Knowledge::built_in().programs(&super::name(program)).next().is_some();
-    for (at, marker) in call.words.iter().enumerate().filter(|(_, word)| is_in(&word.text, COMMAND_MARKERS)) {
-        let command = &call.words[at + 1..];
-        let line = first_text(command);
-        match line.split_once(char::is_whitespace) {
-            None if is_known(line) => {
-                output.mark(&call.runs(command, call.input, found));
-                break;
-            }
-            // After `-c` or `--`, a single argument with spaces is more often a sentence than a command line.
-            Some((program, _)) if marker.text.len() > 2 && is_known(program.trim_end_matches(';')) => {
-                output.mark(&call.interprets(line, "sh", found));
-            }
-            _ => {}
-        }
-    }
-    output
+    let marker = call.words.windows(2).position(|pair| is_in(&pair[0].text, COMMAND_MARKERS) && is_known(&pair[1]));
+    marker.map_or_else(Flow::default, |at| call.runs(&call.words[at + 1..], call.input, found).marks())
+}
+
+fn is_known(program: &Word) -> bool {
+    Knowledge::built_in().programs(&super::name(&program.text)).next().is_some()
 }
 
 /// Common options of package runners that take no value.
@@ -202,6 +190,10 @@ pub(super) fn command(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 /// Analyses programs that pass a command line to a shell, such as `watch 'ls -l'` and
 /// `flock x -c '…'`.
 pub(super) fn line(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    if call.name == "nix-shell" {
+        let line = Args::new(call.words, "run command").value("run command");
+        return line.map_or_else(Flow::default, |text| call.interprets(text, "sh", found));
+    }
     let (value_options, operands) = match call.name {
         "flock" => ("w E timeout", 1),
         "script" => ("c o E command", 0),
@@ -231,6 +223,7 @@ pub(super) fn runner(call: &Invocation<'_>, runs: &str, found: &mut Footprint) -
         _ => RUN_VALUE_OPTIONS,
     };
     let mut output: Option<Flow> = None;
+    let mut may_be_implicit = is_in(call.name, "bun pnpm yarn");
     for (_, rest) in splits(call.words, "C prefix project directory") {
         if let ("uv", [tool, run, ..]) = (call.name, rest)
             && tool.text == "tool"
@@ -242,15 +235,16 @@ pub(super) fn runner(call: &Invocation<'_>, runs: &str, found: &mut Footprint) -
         }
         if is_in(first_text(rest), runs) {
             merge(&mut output, package_command(call, rest, value_options, found));
-        } else {
-            let output = output.get_or_insert_with(|| call.otherwise(found));
-            if is_in(call.name, "bun pnpm yarn") {
-                output.mark(&implicit_command(call, rest, found));
-            }
+            may_be_implicit = false;
+        } else if output.is_none() {
+            output = Some(call.otherwise(found));
         }
         if !found.check_fuel() {
             break;
         }
+    }
+    if let Some(words) = may_be_implicit.then(|| implicit_command(call.words)).flatten() {
+        merge(&mut output, call.runs(words, call.input, found).marks());
     }
     output.unwrap_or_default()
 }
@@ -259,17 +253,25 @@ pub(super) fn runner(call: &Invocation<'_>, runs: &str, found: &mut Footprint) -
 const PACKAGE_SUBCOMMANDS: &str = "add cache config create env i import install link list ls patch remove rm set start \
     test un uninstall unlink up update upgrade";
 
-/// Analyses a subcommand of `bun`, `pnpm` or `yarn`, which run a package's program of that name if there is no
-/// such subcommand or script. For example, `yarn rimraf src` is short for `yarn exec rimraf src`.
-fn implicit_command(call: &Invocation<'_>, words: &[Word], found: &mut Footprint) -> Flow {
-    let nested = match words {
-        [] => return Flow::default(),
-        [first, ..] if is_in(&first.text, PACKAGE_SUBCOMMANDS) => return Flow::default(),
-        [first, rest @ ..] if first.text == "run" => rest,
-        [first, _, rest @ ..] if is_in(&first.text, "workspace workspaces") => rest,
-        _ => return starts_package(call, words, found),
-    };
-    call.runs(&[&[Word::from(call.name)], nested].concat(), call.input, found)
+/// Returns the command in a call of `bun`, `pnpm` or `yarn`, which run a package's program if there is no
+/// subcommand or script of that name. For example, `yarn rimraf src` is short for `yarn exec rimraf src`.
+///
+/// Only known programs count, because other names are usually scripts.
+fn implicit_command(words: &[Word]) -> Option<&[Word]> {
+    for (at, pair) in words.windows(2).enumerate() {
+        let [previous, word] = [&pair[0].text, &pair[1].text];
+        if word.starts_with('-') || is_in(word, "exec run workspace workspaces") {
+            continue;
+        }
+        if is_known(&pair[1]) && (previous == "exec" || !is_in(word, PACKAGE_SUBCOMMANDS)) {
+            return Some(&words[at + 1..]);
+        }
+        let may_be_value = previous.starts_with('-') && !previous.contains('=') || previous.starts_with("workspace");
+        if !may_be_value {
+            break;
+        }
+    }
+    None
 }
 
 /// The `tmux` subcommands that take a command line.

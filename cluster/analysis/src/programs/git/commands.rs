@@ -9,8 +9,7 @@ use crate::text::lists::{ends_with_any, starts_with_any};
 /// Prefixes of the configuration keys whose values `git` runs as commands.
 const KEY_PREFIXES: [&str; 2] = ["alias.", "pager."];
 /// Suffixes of such keys. Many have a name in the middle, as in `filter.NAME.smudge`.
-const KEY_SUFFIXES: [&str; 18] = [
-    ".askpass",
+const KEY_SUFFIXES: [&str; 15] = [
     ".clean",
     ".cmd",
     ".command",
@@ -18,11 +17,9 @@ const KEY_SUFFIXES: [&str; 18] = [
     ".editor",
     ".external",
     ".fsmonitor",
-    ".gitproxy",
     ".helper",
     ".pager",
     ".process",
-    ".program",
     ".receivepack",
     ".smudge",
     ".sshcommand",
@@ -54,7 +51,7 @@ pub(super) fn in_options(call: &Invocation<'_>, verb: &str, args: &Args<'_>, wor
         "archive" | "push" | "send-pack" => ("", &["receive-pack", "exec"]),
         "rebase" => ("x", &["exec"]),
         "difftool" => ("x", &["extcmd"]),
-        "grep" => ("O", &["open-files-in-pager"]),
+        "grep" => ("", &["open-files-in-pager"]),
         _ => return,
     };
     for option in args.all(short) {
@@ -66,6 +63,12 @@ pub(super) fn in_options(call: &Invocation<'_>, verb: &str, args: &Args<'_>, wor
         let (name, value) = option.split_once('=').unwrap_or((option, first_text(&words[at + 1..])));
         if !name.is_empty() && long.iter().any(|long| long.starts_with(name)) {
             call.interprets(value, "sh", found);
+        }
+    }
+    if verb == "grep" {
+        // The value of `-O` is optional, so it must be attached.
+        for pager in words.iter().filter_map(|word| word.text.strip_prefix("-O")) {
+            call.interprets(pager, "sh", found);
         }
     }
     if verb == "clone" {
