@@ -85,7 +85,8 @@ pub async fn order(
     }
     let is_leaving = topology.member(node).is_some_and(|member| member.state == MemberState::Leaving);
     match order {
-        MemberOperation::Drain if is_new => {
+        // A repeated drain is checked again, because the caller stops the node if it succeeds.
+        MemberOperation::Drain if !is_leaving => {
             topology.check_drain(node, &present).map_err(invalid)?;
             placements::check_quorum_without(&membership, node).await?;
         }

@@ -270,7 +270,7 @@ fn describe_change(found: &MemberList, node: NodeId, verb: &str, dry_run: bool, 
             format!("node {node}: `{verb}` would be accepted and would move {} partitions:", found.moves.len())
         }
         (_, Some(MemberState::Draining)) if waited => format!("node {node} is drained and can be stopped"),
-        (_, Some(MemberState::Leaving)) if waited => format!(
+        (_, Some(MemberState::Leaving)) if waited && verb != "drain" => format!(
             "all replicas of node {node} were moved, but the node is unreachable and still has its data.\n\
              If it will not return, destroy its disk and run: nethical node forget {node}"
         ),

@@ -301,3 +301,13 @@ fn a_task_supervisor_restarts_tasks_and_reports_unreachable_nodes() {
     let (code, task) = restart(&cluster, "2", "rebalance");
     assert_eq!((code, &task["node"], &task["restarts"]), (0, &json!(2), &json!(1)));
 }
+
+#[test]
+fn a_repeated_drain_is_refused_once_another_node_has_failed() {
+    let cluster = Cluster::start_in_zones().expect("a cluster");
+    let drain = |option| cluster.cli(1, &["node", "drain", "3", option]).expect("it runs").0;
+    until("the drain of node 3", || drain("--wait=1m") == 0);
+
+    cluster.kill(2).expect("killed");
+    until("the refusal of a second drain", || drain("--dry-run") == 3);
+}
