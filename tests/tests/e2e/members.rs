@@ -311,3 +311,20 @@ fn a_repeated_drain_is_refused_once_another_node_has_failed() {
     cluster.kill(2).expect("killed");
     until("the refusal of a second drain", || drain("--dry-run") == 3);
 }
+
+#[test]
+fn a_hold_is_placed_through_the_first_endpoint_that_is_ready() {
+    let cluster = Cluster::start().expect("a cluster");
+    // Like a frozen node, this listener accepts connections but never responds.
+    let frozen = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let endpoints = format!("127.0.0.1:1,{},{}", frozen.local_addr().expect("an address"), cluster.http(2));
+
+    let output = nethical()
+        .args(["hold", "place", "--all", "--reason", "a runaway fleet", "--endpoint", &endpoints])
+        .env("NETHICAL_TOKEN", cluster.token())
+        .output()
+        .expect("it runs");
+    assert!(output.status.success(), "{output:?}");
+    let (_, holds) = cluster.cli(1, &["hold", "list"]).expect("it runs");
+    assert!(holds.to_string().contains("a runaway fleet"), "{holds}");
+}

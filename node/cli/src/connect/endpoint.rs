@@ -16,9 +16,10 @@ pub const ENDPOINT_DEFAULT: &str = "local";
 /// The endpoint and credential flags of administrative commands.
 #[derive(Debug, Clone, Args)]
 pub struct EndpointArgs {
-    /// URL of the HTTP API of any node in the cluster. For https://, set $NETHICAL_CA to the CA
-    /// certificate file. The value `local` selects the running `nethical dev` cluster. If none is
-    /// running, it selects the cluster in the profile that `nethical hook install` saved.
+    /// URL of the HTTP API of any node in the cluster, or a comma-separated list, from which the
+    /// first ready node is used. For https://, set $NETHICAL_CA to the CA certificate file. The
+    /// value `local` selects the running `nethical dev` cluster. If none is running, it selects the
+    /// cluster in the profile that `nethical hook install` saved.
     #[arg(long, env = ENDPOINT_VARIABLE, default_value = ENDPOINT_DEFAULT, value_name = "URL")]
     pub endpoint: String,
     /// API key (`nth_…`) or admin token.
@@ -58,10 +59,10 @@ impl EndpointArgs {
         self.connect()?.call(operation).await
     }
 
-    /// Returns a client for the endpoint. If `--endpoint` lists several endpoints, which
-    /// `nethical submit` allows, the first HTTP endpoint is used.
+    /// Returns a client for the endpoint. If `--endpoint` lists several, the client uses the first HTTP
+    /// endpoint that is ready.
     pub fn connect(&self) -> anyhow::Result<http::Admin> {
-        http::Admin::new(self.http_listeners()[0], self.token.clone())
+        Ok(http::Admin::first_ready(self.servers()?))
     }
 
     /// Returns one client for each HTTP endpoint in `--endpoint`.
@@ -80,8 +81,12 @@ impl EndpointArgs {
         if self.is_default() {
             return local::default_endpoints().iter().map(String::as_str).collect();
         }
-        let servers: Vec<&str> =
-            self.endpoint.split(',').map(str::trim).filter(|server| !server.starts_with("quic://")).collect();
+        let servers: Vec<&str> = self
+            .endpoint
+            .split(',')
+            .map(str::trim)
+            .filter(|server| !server.is_empty() && !server.starts_with("quic://"))
+            .collect();
         if servers.is_empty() { vec![self.endpoint.as_str()] } else { servers }
     }
 

@@ -7,6 +7,7 @@
 //! had no effect. Actions are submitted through the SDK instead of this client.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -15,6 +16,7 @@ use reqwest::{Method, RequestBuilder, Response, StatusCode, Url};
 use rustls_pki_types::CertificateDer;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::OnceCell;
 
 use nethical_client::tls::config_with_roots;
 use nethical_protocol::api::{BodyKind, Operation, RequestParts, Route};
@@ -29,12 +31,14 @@ use crate::output::{Exit, ExitError, remark, stop};
 /// server responds to a configuration change only after waiting for every partition to apply it.
 const REQUEST_WAIT: Duration = Duration::from_secs(40);
 const CONNECT_WAIT: Duration = Duration::from_secs(3);
+/// The timeout for checking whether one of several nodes is ready.
+const READY_WAIT: Duration = Duration::from_secs(2);
 /// The timeout for streaming responses, which is effectively unlimited.
 const STREAM_WAIT: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// Maximum number of redirects that one request follows.
 const REDIRECTS_MAX: usize = 3;
 
-/// A client for the administrative HTTP API of one node.
+/// A client for the administrative HTTP API of one node, which may be chosen from several.
 #[derive(Debug, Clone)]
 pub struct Admin {
     client: reqwest::Client,
@@ -42,9 +46,48 @@ pub struct Admin {
     token: Option<String>,
     /// Whether to fall back to the user's stored credential when `token` is `None`.
     may_be_logged_in: bool,
+    /// The nodes from which to choose, if the user listed several. `base` is the first of them.
+    candidates: Option<Arc<Candidates>>,
+}
+
+/// Several nodes of a cluster. One is chosen before the first request, and receives all requests.
+///
+/// The choice uses `/readyz`, because a frozen node still accepts connections, and a request that timed
+/// out there cannot safely be repeated elsewhere.
+#[derive(Debug)]
+struct Candidates {
+    nodes: Vec<Admin>,
+    chosen: OnceCell<Admin>,
+}
+
+impl Candidates {
+    /// Returns the first node that is ready, or else the first that responds, or else the first.
+    async fn choose(&self) -> Admin {
+        let mut chosen = None;
+        for node in &self.nodes {
+            match node.client.get(node.url(&["readyz"])).timeout(READY_WAIT).send().await {
+                Ok(response) if response.status().is_success() => return node.clone(),
+                Ok(_) => {
+                    remark(&format!("warning: {} is not ready", node.address()));
+                    chosen = chosen.or(Some(node));
+                }
+                Err(error) => remark(&format!("warning: cannot reach {} ({})", node.address(), cause(&error))),
+            }
+        }
+        chosen.unwrap_or(&self.nodes[0]).clone()
+    }
 }
 
 impl Admin {
+    /// Combines the clients of one or more nodes into a client that uses the first ready node.
+    /// Like a redirect, it never falls back from `https` to `http`.
+    pub(super) fn first_ready(mut nodes: Vec<Self>) -> Self {
+        let first = nodes[0].clone();
+        nodes.retain(|node| ["https", first.base.scheme()].contains(&node.base.scheme()));
+        let candidates = (nodes.len() > 1).then(|| Arc::new(Candidates { nodes, chosen: OnceCell::new() }));
+        Self { candidates, ..first }
+    }
+
     /// Creates a client for `endpoint`. No connection is made until the first request.
     pub fn new(endpoint: &str, token: Option<String>) -> anyhow::Result<Self> {
         Self::with_ca(endpoint, token, None)
@@ -79,7 +122,7 @@ impl Admin {
             .no_proxy()
             .build()
             .context("creating the HTTP client")?;
-        Ok(Self { client, base, token, may_be_logged_in: true })
+        Ok(Self { client, base, token, may_be_logged_in: true, candidates: None })
     }
 
     /// Returns a client for the same endpoint that sends no credential, not even a stored one.
@@ -94,20 +137,25 @@ impl Admin {
 
     /// Returns the endpoint as `scheme://host:port`. Stored logins are looked up by this string.
     pub fn origin(&self) -> String {
-        format!("{}://{}", self.base.scheme(), self.address())
+        format!("{}://{}", self.current().scheme(), self.address())
     }
 
     /// Returns a client for another node at `address` (`host:port`), with the same scheme and
     /// token.
     pub fn of_other(&self, address: &str) -> Self {
-        let base = format!("{}://{address}", self.base.scheme()).parse();
-        Self { base: base.unwrap_or_else(|_| self.base.clone()), ..self.clone() }
+        let base = format!("{}://{address}", self.current().scheme()).parse();
+        Self { base: base.unwrap_or_else(|_| self.base.clone()), candidates: None, ..self.clone() }
     }
 
     /// Returns the endpoint as `host:port`.
     pub fn address(&self) -> String {
-        let port = self.base.port_or_known_default().unwrap_or(80);
-        format!("{}:{port}", self.base.host_str().unwrap_or("127.0.0.1"))
+        let port = self.current().port_or_known_default().unwrap_or(80);
+        format!("{}:{port}", self.current().host_str().unwrap_or("127.0.0.1"))
+    }
+
+    /// Returns the URL of the chosen node, or of the first node if no request has been sent yet.
+    fn current(&self) -> &Url {
+        self.candidates.as_ref().and_then(|candidates| candidates.chosen.get()).map_or(&self.base, |node| &node.base)
     }
 
     /// Calls an API operation. An error response is converted to an error with the matching exit
@@ -171,7 +219,8 @@ impl Admin {
             builder = builder.bearer_auth(token.trim());
         }
         let is_open = self.token.is_none() && self.may_be_logged_in;
-        Request { builder, address: self.address(), server: is_open.then(|| self.origin()), change: None }
+        let server = is_open.then(|| self.origin());
+        Request { builder, address: self.address(), server, change: None, candidates: self.candidates.clone() }
     }
 }
 
@@ -195,6 +244,7 @@ pub struct Request {
     /// If the request may modify state, a description of it, usually its method and path. Otherwise
     /// `None`.
     change: Option<String>,
+    candidates: Option<Arc<Candidates>>,
 }
 
 impl Request {
@@ -222,7 +272,16 @@ impl Request {
     /// Sends the request, adding the user's stored credential if no token was given. If the node
     /// responds with a redirect, sends the request again to the first endpoint in the redirect that
     /// accepts a connection.
-    async fn send(self) -> reqwest::Result<Answer> {
+    async fn send(mut self) -> reqwest::Result<Answer> {
+        if let Some(candidates) = &self.candidates {
+            let node = Box::pin(candidates.chosen.get_or_init(|| candidates.choose())).await;
+            let mut request = self.builder.build()?;
+            let url = with_target(node.base.clone(), request.url());
+            *request.url_mut() = url;
+            self.builder = RequestBuilder::from_parts(node.client.clone(), request);
+            // A stored credential must only be sent to the node for which it was stored.
+            self.server = self.server.map(|_| node.origin());
+        }
         let token = match &self.server {
             // The future of `stored_credential` is large, because it includes the token refresh.
             // Box it to keep the future of `send` small.
@@ -343,12 +402,17 @@ fn redirected(asked: &Url, problem: &[u8]) -> Vec<Url> {
     let redirect = serde_json::from_slice::<Problem>(problem).ok().and_then(|problem| problem.redirect);
     let endpoints = redirect.into_iter().flat_map(|redirect| redirect.endpoints);
     let bases = endpoints.filter_map(|endpoint| endpoint.parse::<Url>().ok());
-    let with_target = |mut url: Url| {
-        url.set_path(asked.path());
-        url.set_query(asked.query());
-        url
-    };
-    bases.filter(|base| ["https", asked.scheme()].contains(&base.scheme())).map(with_target).collect()
+    bases
+        .filter(|base| ["https", asked.scheme()].contains(&base.scheme()))
+        .map(|base| with_target(base, asked))
+        .collect()
+}
+
+/// Returns `base` with the path and query of `asked`.
+fn with_target(mut base: Url, asked: &Url) -> Url {
+    base.set_path(asked.path());
+    base.set_query(asked.query());
+    base
 }
 
 /// Sends a request to the first URL that accepts a connection. Returns `None` if all URLs are
@@ -550,6 +614,14 @@ mod tests {
         };
         assert_eq!(urls("http://us:9/v1/a%2Fb?x=1"), ["http://a:1/v1/a%2Fb?x=1", "https://b:2/v1/a%2Fb?x=1"]);
         assert_eq!(urls("https://us:9/v1/holds"), ["https://b:2/v1/holds"]);
+    }
+
+    #[test]
+    fn failover_never_downgrades_to_http() {
+        let node = |endpoint| Admin::with_roots(endpoint, None, || Ok(Vec::new())).expect("an address");
+        let admin = Admin::first_ready(["https://a:1", "b:2", "https://c:3"].map(node).into());
+        let origins: Vec<String> = admin.candidates.expect("two nodes").nodes.iter().map(Admin::origin).collect();
+        assert_eq!(origins, ["https://a:1", "https://c:3"]);
     }
 
     #[test]
