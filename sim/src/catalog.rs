@@ -211,6 +211,7 @@ pub const PLANTED: &[(&str, &str)] = &[
         "A partition keeps making decisions for hash slots that it has handed off to another partition.",
     ),
     ("probes-are-not-padded", "Only small probes test a link, so a link that drops large packets counts as working."),
+    ("blocked-inbound-not-detected", "A node to which no other node can connect keeps leading."),
     (
         "source-aborts-handoff-alone",
         "A partition takes back the hash slots of a slow handoff without a decision of the control group.",

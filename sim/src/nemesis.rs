@@ -93,6 +93,7 @@ impl Nemesis {
                 link(&[ends[0]], &[ends[1]], Effect::Cut(None));
                 link(&[ends[1]], &[ends[0]], Effect::Cut(None));
             }
+            Fault::Firewall { node } => link(&[], &[*node], Effect::Firewall),
             Fault::Flap { from, to, period_ms } => {
                 link(from, to, Effect::Cut(Some(Duration::from_millis(*period_ms))));
             }
@@ -165,6 +166,7 @@ impl Nemesis {
         match &entry.fault {
             Fault::Cut { .. }
             | Fault::BrokenLink { .. }
+            | Fault::Firewall { .. }
             | Fault::Flap { .. }
             | Fault::Loss { .. }
             | Fault::Duplicate { .. }

@@ -49,6 +49,7 @@ pub const ALL: &[Regression] = &[
     regression("handoff-omits-holds", "a-partition-splits", "hold:"),
     regression("source-decides-after-handoff", "slow-handoffs", "once:"),
     regression("probes-are-not-padded", "permanent-black-hole", "availability:"),
+    regression("blocked-inbound-not-detected", "permanent-firewall-at-leader", "availability:"),
     regression("source-aborts-handoff-alone", "a-committed-handoff-is-stuck", "one-owner:"),
     regression("handoff-omits-request-ids", "slow-handoffs", "once:"),
     regression("failed-delivery-skipped", "events-survive-leader-kill", "notifications:"),

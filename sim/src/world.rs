@@ -40,6 +40,7 @@ use crate::plan::{FleetSpec, Net, Plan};
 use crate::trace::{Field, Trace};
 use crate::watch::Invariants;
 use crate::world::backup::SimBackup;
+use crate::world::firewall::Firewalled;
 use crate::world::keyring::SimKeyring;
 use crate::world::links::{Links, latencies};
 use crate::world::quic::QuicNetwork;
@@ -49,6 +50,7 @@ use crate::world::transport::Network;
 use crate::world::witness::SimWitness;
 
 pub mod backup;
+mod firewall;
 pub mod foreign_disk;
 pub mod keyring;
 pub mod links;
@@ -564,7 +566,12 @@ impl Fleet {
         let env = Env {
             clock: clock.clone(),
             scope: scope.clone(),
-            transport,
+            transport: Arc::new(Firewalled {
+                inner: transport,
+                node,
+                links: self.links().clone(),
+                clock: clock.clone(),
+            }),
             http: Arc::new(self.inner.witness.clone()),
             courier: self.inner.receiver.courier(Arc::new(self.clock().clone())),
             disk: Arc::new(machine.disk.clone()),

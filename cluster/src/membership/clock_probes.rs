@@ -36,9 +36,21 @@ const CONTROL_SILENCE_MAX: Duration = Duration::from_secs(4);
 /// Periodically probes all peers concurrently. The interval is shortened while any peer does not
 /// respond. Runs until the node stops.
 pub async fn run(membership: Arc<Membership>) {
+    let mut was_blocked = false;
     loop {
         membership.clock_monitor.record_own_clock(&*membership.env.clock);
         let all = probe_all(&membership).await;
+
+        // A node is not probed while it is joining.
+        if !membership.topology.now().active().any(|member| member.node == membership.options.node) {
+            membership.rpc.peers.lock().reset_inbound_timer();
+        }
+        let inbound = membership.check_inbound();
+        if !was_blocked && let Err(why) = &inbound {
+            tracing::warn!("{why}");
+        }
+        was_blocked = inbound.is_err();
+
         membership.env.clock.tick(if all { PROBE_EVERY } else { PROBE_EVERY / 10 }).await;
     }
 }
@@ -52,7 +64,7 @@ pub(super) async fn probe_all(membership: &Membership) -> bool {
 }
 
 /// Probes one peer. Returns `false` if it did not respond.
-async fn probe(membership: &Membership, peer: NodeId, suspects: &[NodeId]) -> bool {
+pub(super) async fn probe(membership: &Membership, peer: NodeId, suspects: &[NodeId]) -> bool {
     let clock = &membership.env.clock;
     let sent = clock.now();
     let is_padded = suspects.contains(&peer) || sent.as_secs().is_multiple_of(PAD_EVERY_S);
@@ -85,12 +97,30 @@ async fn probe(membership: &Membership, peer: NodeId, suspects: &[NodeId]) -> bo
 impl ProbeRequestV1 {
     pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> ProbeResponseV1 {
         let clock = &membership.env.clock;
+        membership.rpc.peers.lock().reset_inbound_timer();
         let contacts = membership.rpc.peers.lock().contact_ages_ms(&self.suspects, clock.now());
         ProbeResponseV1 { wall_ns: clock.wall_ns(), health: membership.own_health(), contacts, padding: self.padding }
     }
 }
 
 impl Membership {
+    /// Fails if this node reaches its peers, but they cannot connect to it.
+    pub(super) fn check_inbound(&self) -> Result<String, String> {
+        let is_blocked = self.rpc.peers.lock().is_inbound_blocked(self.env.clock.now());
+        if !is_blocked || probe::planted("blocked-inbound-not-detected") {
+            return Ok("no problem detected".to_owned());
+        }
+        let topology = self.topology.now();
+        let configured = self.options.addresses.iter().find(|(node, _)| *node == self.options.node);
+        let published = topology.member(self.options.node).map(|member| &member.addresses);
+        let addresses = configured.map(|(_, addresses)| addresses).or(published);
+        let address = addresses.map_or("its address", |addresses| &addresses.peer);
+        Err(format!(
+            "this node reaches other nodes, but they cannot connect to it at {address}: check that this is its \
+             address, and that firewalls allow incoming UDP traffic"
+        ))
+    }
+
     /// Assesses the health of this node, without accessing the disk or the network.
     pub(super) fn own_health(&self) -> NodeHealthV1 {
         let now = self.env.clock.now();

@@ -1,7 +1,7 @@
 //! Decides which node should lead each Raft group, and transfers leadership to it.
 //!
-//! Raft replaces a leader only when its heartbeats stop. A leader with a stalled disk or a wrong
-//! clock still sends heartbeats, so it must step down by itself.
+//! Raft replaces a leader only when its heartbeats stop. A leader with a stalled disk, a wrong clock
+//! or a wrong address still sends heartbeats, so it must step down by itself.
 //!
 //! One predicate, [`assess`], rates both the leader and its possible successors from the health
 //! that each node reports about itself. A leader steps down only for a strictly healthier node, and
@@ -45,6 +45,8 @@ enum Unfit {
     SlowDisk,
     /// The node will stop deciding at the revocation bound.
     NoControlContact,
+    /// The leader can commit entries, but no other node can send it requests or ask for its vote.
+    InboundBlocked,
     /// The node cannot append or timestamp entries.
     Host(NodeFault),
     /// The leader gets no responses from a quorum, or the successor does not respond to the leader.
@@ -52,7 +54,7 @@ enum Unfit {
 }
 
 impl Unfit {
-    /// Returns `true` if a node with this problem can still commit entries.
+    /// Returns `true` if a node with this problem can still serve the other nodes.
     fn is_minor(self) -> bool {
         matches!(self, Self::FlappingLink | Self::BrokenLink | Self::SlowDisk | Self::NoControlContact)
     }
@@ -108,7 +110,9 @@ fn can_elect(leader_can_vote: bool, candidates: &[Candidate]) -> bool {
 /// may still reach the followers and prevent an election. The transfer stops the heartbeats, so
 /// either the successor receives the transfer request or an election starts.
 fn choose_successor(leader: Unfit, leader_can_vote: bool, candidates: &[Candidate]) -> Option<ReplicaId> {
-    if leader.is_minor() && !can_elect(leader_can_vote, candidates) {
+    let is_blocked = leader == Unfit::InboundBlocked;
+    let can_commit = leader.is_minor() || is_blocked;
+    if can_commit && !can_elect(leader_can_vote && !is_blocked, candidates) {
         return None;
     }
 
@@ -156,7 +160,8 @@ impl LeadershipRound {
 
         let own_health = membership.own_health();
         let health = membership.replicas.has_quorum(group).then_some(&own_health);
-        if let Some(unfit) = assess(health, &own_health, |node| hosts_replica(progress, node)) {
+        let inbound = membership.check_inbound().is_err().then_some(Unfit::InboundBlocked);
+        if let Some(unfit) = assess(health, &own_health, |node| hosts_replica(progress, node)).max(inbound) {
             let candidates = candidates(membership, group, progress, index_min);
             let successor = choose_successor(unfit, own_health.syncs_promptly(), &candidates);
             if let Some(successor) = self.after_grace(unfit, successor, now) {
@@ -255,9 +260,9 @@ async fn step_down(membership: &Membership, group: &Group, reason: Unfit, succes
         return;
     }
 
-    // Without a quorum or a working disk, Raft may report this replica as the leader indefinitely.
-    // The node would then keep accepting the partition's actions. It would also keep renewing the
-    // partition's contact with the control group, so no hold could be acknowledged.
+    // Without a quorum, a working disk or incoming calls, Raft may report this replica as the leader
+    // indefinitely. The node would then keep accepting the partition's actions. It would also keep
+    // renewing the partition's contact with the control group, so no hold could be acknowledged.
     if let Some(replica) = membership.replicas.partition(group.id()).filter(|_| !reason.is_minor()) {
         replica.resign();
     }
@@ -382,6 +387,13 @@ mod tests {
         let slow = [voter(2, Some(Unfit::SlowDisk)), voter(3, Some(Unfit::Unreachable))];
         assert_eq!(chosen(Unfit::NoControlContact, &slow), None);
         assert_eq!(chosen(STALLED, &slow), Some(2), "a leader that cannot commit has nothing to lose");
+    }
+
+    #[test]
+    fn a_leader_without_incoming_calls_stays_if_the_election_would_need_its_vote() {
+        let successor = |third| chosen(Unfit::InboundBlocked, &[voter(2, None), voter(3, third)]);
+        assert_eq!(successor(Some(Unfit::NoControlContact)), Some(2));
+        assert_eq!(successor(Some(Unfit::Unreachable)), None);
     }
 
     #[test]

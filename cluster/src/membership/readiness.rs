@@ -46,12 +46,13 @@ impl Membership {
             let counts = |group: GroupId| group == CATALOG_CHECK || self.topology.is_stable_on_node(group);
             checks.insert(1, check("backup", self.replicas.backup.obstacle(counts).map_or_else(cleared, Err)));
         }
-        // An expired certificate does not break established connections, so the node may still
-        // work. The expiry is therefore reported as a failure only if another readiness check fails
-        // too.
-        let certificate = self.machine.check_certificate(self.env.clock.wall_ns());
+        // The node may still work with an expired certificate, which does not break established
+        // connections, or without incoming calls. These checks therefore fail only if another one does.
         let decides = checks.iter().all(|check| check.ok);
-        checks.insert(0, check("certificate", if decides { certificate.or_else(Ok) } else { certificate }));
+        let cause =
+            |name, result: Result<String, String>| check(name, if decides { result.or_else(Ok) } else { result });
+        checks.insert(0, cause("inbound", self.check_inbound()));
+        checks.insert(0, cause("certificate", self.machine.check_certificate(self.env.clock.wall_ns())));
         checks
     }
 

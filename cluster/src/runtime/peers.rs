@@ -5,6 +5,8 @@
 //! indirect probes of SWIM (Das, Gupta and Motivala, 2002), but without additional messages.
 //!
 //! A probe is a round trip, so a link that fails in one direction is broken for both of its ends.
+//! However, each node calls its peers on its own connections. A node behind a firewall, or with a wrong
+//! advertised address, therefore gets responses but no probes.
 //!
 //! A lossy or intermittent link passes some probes, so one response does not prove that it works. As
 //! in route flap damping (RFC 2439), a link that fails repeatedly is avoided until it has been stable
@@ -30,6 +32,9 @@ const FLAPPING_OUTAGES: u8 = 2;
 /// Time without a failed probe after which a link's outages no longer count. A link that loses half
 /// of the probes passes ten in a row in about one of 1,000 attempts.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
+/// How long peers may respond without sending a probe before this node counts as unreachable. A peer
+/// needs up to three seconds to reconnect, and probes once per second.
+const UNPROBED_MAX: Duration = Duration::from_secs(6);
 
 message! {
     /// A node's assessment of its own health.
@@ -72,7 +77,13 @@ impl NodeHealthV1 {
 
 /// The probe results for each peer. Times are monotonic.
 #[derive(Debug, Default)]
-pub(crate) struct PeerTable(BTreeMap<NodeId, Peer>);
+pub(crate) struct PeerTable {
+    peers: BTreeMap<NodeId, Peer>,
+    /// When a peer last responded.
+    answered_at: Duration,
+    /// Since when peers have been responding continuously, although no probe has arrived.
+    unprobed_since: Option<Duration>,
+}
 
 #[derive(Debug, Default)]
 struct Peer {
@@ -109,7 +120,11 @@ impl Peer {
 impl PeerTable {
     /// Records a peer's response to a probe.
     pub(crate) fn record_response(&mut self, peer: NodeId, health: NodeHealthV1, now: Duration) {
-        let peer = self.0.entry(peer).or_default();
+        let is_continuous = self.reaches_any_peer(now);
+        self.unprobed_since = self.unprobed_since.filter(|_| is_continuous).or(Some(now));
+        self.answered_at = now;
+
+        let peer = self.peers.entry(peer).or_default();
         peer.answered_at = Some(now);
         peer.health = health;
         peer.is_failing = false;
@@ -122,15 +137,30 @@ impl PeerTable {
         }
     }
 
+    /// Restarts the wait for a peer's probe, because one has arrived or none is expected.
+    pub(crate) fn reset_inbound_timer(&mut self) {
+        self.unprobed_since = None;
+    }
+
+    /// Returns `true` if this node reaches other nodes, but none of them can connect to it.
+    pub(crate) fn is_inbound_blocked(&self, now: Duration) -> bool {
+        let is_overdue = |since: Duration| self.answered_at.saturating_sub(since) >= UNPROBED_MAX;
+        self.reaches_any_peer(now) && self.unprobed_since.is_some_and(is_overdue)
+    }
+
+    fn reaches_any_peer(&self, now: Duration) -> bool {
+        now.saturating_sub(self.answered_at) < UNREACHABLE_AFTER
+    }
+
     /// Records that a peer did not respond to a probe.
     pub(crate) fn record_failure(&mut self, node: NodeId, now: Duration) {
-        let peer = self.0.entry(node).or_default();
+        let peer = self.peers.entry(node).or_default();
         peer.outages = peer.outages.saturating_add(u8::from(!peer.is_failing));
         peer.is_failing = true;
         peer.failed_at = now;
 
         let has_relay = self.relays(node, now).next().is_some();
-        let peer = self.0.entry(node).or_default();
+        let peer = self.peers.entry(node).or_default();
         peer.relayed_since = has_relay.then_some(peer.relayed_since.unwrap_or(now));
 
         // If no node reaches the peer, it is down or partitioned, and the link is not the cause.
@@ -142,27 +172,27 @@ impl PeerTable {
 
     /// Records that `relay` reached the suspected `peer` at time `at`.
     pub(crate) fn record_indirect_contact(&mut self, peer: NodeId, relay: NodeId, at: Duration) {
-        if let Some(peer) = self.0.get_mut(&peer).filter(|peer| peer.is_suspected()) {
+        if let Some(peer) = self.peers.get_mut(&peer).filter(|peer| peer.is_suspected()) {
             peer.reached_by.insert(relay, at);
         }
     }
 
     /// Returns `true` if the latest probe of `peer` failed, or if the link to it is flapping.
     pub(crate) fn is_suspected(&self, peer: NodeId) -> bool {
-        self.0.get(&peer).is_some_and(Peer::is_suspected)
+        self.peers.get(&peer).is_some_and(Peer::is_suspected)
     }
 
     /// Returns the milliseconds since each of `nodes` last responded to this node. Nodes that have
     /// never responded are omitted.
     pub(crate) fn contact_ages_ms(&self, nodes: &[NodeId], now: Duration) -> Vec<(NodeId, u64)> {
-        let listed = self.0.iter().filter(|(node, _)| nodes.contains(*node));
+        let listed = self.peers.iter().filter(|(node, _)| nodes.contains(*node));
         let ages = listed.filter_map(|(node, peer)| Some((*node, now.saturating_sub(peer.answered_at?))));
         ages.map(|(node, age)| (node, age.as_millis() as u64)).collect()
     }
 
     /// Returns the health of a peer, or `None` if it has not responded to a recent probe.
     pub(crate) fn health(&self, peer: NodeId, now: Duration) -> Option<&NodeHealthV1> {
-        self.0.get(&peer).filter(|peer| peer.is_direct(now)).map(|peer| &peer.health)
+        self.peers.get(&peer).filter(|peer| peer.is_direct(now)).map(|peer| &peer.health)
     }
 
     /// Returns the node through which to call `to`. Returns `None` if the direct link works,
@@ -175,7 +205,7 @@ impl PeerTable {
 
     /// Returns `true` if `node` is running, but the link to it has been failing for several seconds.
     pub(crate) fn is_link_broken(&self, node: NodeId, now: Duration) -> bool {
-        let Some(peer) = self.0.get(&node) else { return false };
+        let Some(peer) = self.peers.get(&node) else { return false };
 
         // The time in which a flapping link recovers does not count, so two lost probes do not break it.
         let failing_until = if peer.is_direct(now) { peer.failed_at } else { now };
@@ -185,18 +215,18 @@ impl PeerTable {
 
     /// Returns all peers for which [`Self::is_link_broken`] is true.
     pub(crate) fn broken_links(&self, now: Duration) -> Vec<NodeId> {
-        self.0.keys().copied().filter(|node| self.is_link_broken(*node, now)).collect()
+        self.peers.keys().copied().filter(|node| self.is_link_broken(*node, now)).collect()
     }
 
     /// Returns the peers whose probes have failed repeatedly.
     pub(crate) fn flapping_links(&self) -> Vec<NodeId> {
-        self.0.iter().filter(|(_, peer)| peer.is_flapping()).map(|(node, _)| *node).collect()
+        self.peers.iter().filter(|(_, peer)| peer.is_flapping()).map(|(node, _)| *node).collect()
     }
 
     /// Returns the nodes that offer a better path to `to` than the direct link. Any path is better
     /// than a silent link, but only a stable path is better than a flapping link.
     fn relays(&self, to: NodeId, now: Duration) -> impl Iterator<Item = NodeId> + '_ {
-        self.0.get(&to).into_iter().flat_map(move |peer| {
+        self.peers.get(&to).into_iter().flat_map(move |peer| {
             peer.reached_by.iter().filter_map(move |(relay, at)| {
                 let is_recent = now.saturating_sub(*at) < RELAY_CONTACT_AGE_MAX;
                 let is_better = !peer.is_direct(now) || (peer.is_flapping() && self.is_stable_path(*relay, to));
@@ -207,7 +237,7 @@ impl PeerTable {
 
     /// Returns `true` if neither hop of the path through `relay` to `to` is flapping.
     fn is_stable_path(&self, relay: NodeId, to: NodeId) -> bool {
-        self.0.get(&relay).is_some_and(|relay| !relay.is_flapping() && !relay.health.flapping_links.contains(&to))
+        self.peers.get(&relay).is_some_and(|relay| !relay.is_flapping() && !relay.health.flapping_links.contains(&to))
     }
 }
 
@@ -245,6 +275,24 @@ mod tests {
         assert_eq!(state(2), (Some(RELAY), vec![]));
         assert_eq!(state(5), (Some(RELAY), vec![]));
         assert_eq!(state(6), (Some(RELAY), vec![FAR]));
+    }
+
+    #[test]
+    fn inbound_calls_are_blocked_after_six_seconds_of_responses_without_a_probe() {
+        assert!(!probed(5, 0).is_inbound_blocked(at(5)));
+        let mut table = probed(6, 0);
+        assert!(table.is_inbound_blocked(at(6)));
+        assert!(!table.is_inbound_blocked(at(8)), "the peers have stopped responding");
+
+        table.reset_inbound_timer();
+        assert!(!table.is_inbound_blocked(at(6)));
+    }
+
+    #[test]
+    fn the_time_in_which_no_peer_responds_does_not_count_as_blocked() {
+        let mut table = probed(5, 0);
+        table.record_response(RELAY, NodeHealthV1::default(), at(60));
+        assert!(!table.is_inbound_blocked(at(60)));
     }
 
     #[test]

@@ -40,6 +40,12 @@ pub enum Fault {
         /// The nodes at the two ends of the link.
         ends: [u64; 2],
     },
+    /// Rejects all calls to a node, whose own calls still work. A wrong advertised address has the same
+    /// effect.
+    Firewall {
+        /// The affected machine.
+        node: u64,
+    },
     /// Like [`Fault::Cut`], but the links alternate between being cut for one period and working
     /// for one period.
     Flap {
@@ -362,6 +368,7 @@ impl Fault {
         match self {
             Self::Cut { .. } => "cut",
             Self::BrokenLink { .. } => "broken-link",
+            Self::Firewall { .. } => "firewall",
             Self::Flap { .. } => "flap",
             Self::Loss { .. } => "loss",
             Self::Duplicate { .. } => "duplicate",
@@ -431,7 +438,8 @@ impl Fault {
             Self::BrokenLink { ends } => ends.to_vec(),
             Self::Power { nodes } | Self::LyingDisk { nodes } | Self::AwayStore { nodes } => nodes.clone(),
             Self::StopAt { node: 0, .. } | Self::WaitAt { node: 0, .. } => Vec::new(),
-            Self::Kill { node }
+            Self::Firewall { node }
+            | Self::Kill { node }
             | Self::Install { node, .. }
             | Self::Wipe { node }
             | Self::ForeignDisk { node }
@@ -462,6 +470,7 @@ impl Fault {
         match self {
             Self::Cut { from, to } => format!("cut {}>{}", list(from), list(to)),
             Self::BrokenLink { ends } => format!("link {}-{} is broken", ends[0], ends[1]),
+            Self::Firewall { node } => format!("node {node} accepts no connections"),
             Self::Flap { from, to, period_ms } => format!("flap {}>{} every {period_ms} ms", list(from), list(to)),
             Self::Loss { from, to, permille } => format!("loss {}>{} {permille} ‰", list(from), list(to)),
             Self::Duplicate { permille } => format!("duplicate {permille} ‰"),

@@ -84,6 +84,22 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| permanent(seed, |nodes| cut(&nodes[1..], &[nodes[0]])),
     },
     Scenario {
+        name: "permanent-firewall-at-leader",
+        what: "No node can connect to the control group's leader, but its own calls succeed.",
+        expected: Expected::Good,
+        seen: &[CHECKED],
+        bounds: LONG,
+        build: |seed| permanent(seed, |nodes| Fault::Firewall { node: nodes[0] }),
+    },
+    Scenario {
+        name: "permanent-firewall-at-follower",
+        what: "No node can connect to a follower of the control group, but its own calls succeed.",
+        expected: Expected::Good,
+        seen: &[CHECKED],
+        bounds: LONG,
+        build: |seed| permanent(seed, |nodes| Fault::Firewall { node: nodes[1] }),
+    },
+    Scenario {
         name: "permanent-lossy-link",
         what: "65 % of the messages from the control group's leader to one follower are lost.",
         expected: Expected::Good,

@@ -75,7 +75,7 @@ impl Component {
     /// Returns `None` for a fault that the check does not cover.
     fn of(fault: &Fault) -> Option<Self> {
         match fault {
-            Fault::BrokenLink { .. } => Some(Self::Link),
+            Fault::BrokenLink { .. } | Fault::Firewall { .. } => Some(Self::Link),
             Fault::Cut { from, to } if from.len().min(to.len()) == 1 => Some(Self::Link),
             Fault::BlackHole { from, to, .. } if from.len() == 1 && to.len() == 1 => Some(Self::Link),
             Fault::Loss { from, to, permille } if from.len() == 1 && to.len() == 1 => {

@@ -18,6 +18,8 @@ use crate::plan::FleetSpec;
 pub struct Link {
     /// Whether the link drops all messages.
     pub is_cut: bool,
+    /// Whether calls fail, although responses pass.
+    pub rejects_calls: bool,
     /// Fraction of messages that are dropped, in thousandths.
     pub loss_permille: u32,
     /// Fraction of messages that are duplicated, in thousandths.
@@ -45,6 +47,8 @@ pub enum Effect {
     /// Cuts the link. If a period is given, the link alternates between being cut for one period
     /// and working for one period.
     Cut(Option<Duration>),
+    /// Rejects calls, but passes responses.
+    Firewall,
     /// Drops this fraction of messages, in thousandths.
     Loss(u32),
     /// Duplicates this fraction of messages, in thousandths.
@@ -109,6 +113,7 @@ impl Links {
                     let periods = self.clock.now().saturating_sub(fault.since).as_millis() / period.as_millis().max(1);
                     link.is_cut |= periods.is_multiple_of(2);
                 }
+                Effect::Firewall => link.rejects_calls = true,
                 Effect::Loss(permille) => link.loss_permille = link.loss_permille.max(permille),
                 Effect::Duplicate(permille) => link.duplicate_permille = link.duplicate_permille.max(permille),
                 Effect::Jitter(jitter_ms) => link.jitter_ms = link.jitter_ms.max(jitter_ms),

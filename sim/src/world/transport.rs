@@ -37,7 +37,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum jitter of a healthy link, as a percentage of its latency.
 const JITTER_PERCENT: u64 = 15;
 /// Time that a failed connection attempt takes. An immediate error would let callers busy-loop.
-const DIAL_TIMEOUT: Duration = Duration::from_millis(20);
+pub(super) const DIAL_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The simulated network between all nodes. Clones share the same state.
 #[derive(Clone)]

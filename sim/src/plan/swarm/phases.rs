@@ -103,6 +103,7 @@ fn append_permanent_fault(plan: &mut Plan) {
         0 | 1 => Fault::BrokenLink { ends: [node, nodes[1]] },
         2 => Fault::Cut { from: vec![node], to: vec![nodes[1]] },
         3 => Fault::Cut { from: vec![node], to: nodes[1..].to_vec() },
+        4 if rng.random_bool(0.5) => Fault::Firewall { node },
         4 => Fault::Cut { from: nodes[1..].to_vec(), to: vec![node] },
         5 | 6 => Fault::StalledDisk { node },
         7 if rng.random_bool(0.5) => Fault::FailingDisk { node },

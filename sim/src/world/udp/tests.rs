@@ -222,6 +222,7 @@ async fn the_same_seed_gives_the_same_deliveries() {
     for _ in 0..2 {
         let pair = pair();
         *pair.link.lock() = Link {
+            rejects_calls: false,
             loss_permille: 100,
             bytes_max: None,
             duplicate_permille: 100,
