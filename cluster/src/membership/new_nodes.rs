@@ -18,7 +18,7 @@ use nethical_protocol::version::Release;
 use crate::control::change::submit_change_as;
 use crate::control::messages::ChangeRulesV1;
 use crate::membership::placements::{current, present};
-use crate::membership::{Membership, homes};
+use crate::membership::{Membership, clock_probes, homes};
 use crate::rules::invalid;
 
 /// Maximum number of admitted nodes that have not started yet. Each one stays in the topology.
@@ -76,7 +76,10 @@ pub async fn admit(membership: &Arc<Membership>, request: &JoinRequest) -> Resul
             return Ok(Admitted { node: own.node, home: homes::for_new_node(&topology, &own.region), members });
         }
 
-        let change = admission_of(&topology, &members, request)?;
+        if let Some(other) = members.iter().find(|member| member.addresses.peer == request.peer) {
+            return Err(address_conflict(membership, other).await);
+        }
+        let change = admission_of(&topology, request)?;
         match submit_change_as(&membership.control, &token.id, ChangeRulesV1::Topology(change)).await {
             // The change was valid for `topology`, so a concurrent join has taken the id.
             Err(problem) if problem.code == Code::InvalidChange => {}
@@ -105,15 +108,20 @@ fn check_token(membership: &Membership, request: &JoinRequest) -> Result<Credent
     Ok(token.clone())
 }
 
-/// Returns the change that adds the node. `reachable` lists the members that are running.
-fn admission_of(topology: &Topology, reachable: &[Member], request: &JoinRequest) -> Result<Change, Problem> {
-    let JoinRequest { region, zone, key_fingerprint, peer, release, .. } = request.clone();
-    if let Some(other) = reachable.iter().find(|member| member.addresses.peer == peer) {
-        return Err(invalid(format!(
-            "node {} already uses the address {peer}; set node.host or listen.peer",
-            other.node
-        )));
+/// Returns the error for a new node that has the address of `other`, a member that was recently in contact.
+///
+/// The error is temporary if that member no longer responds, because the new node may be its replacement.
+async fn address_conflict(membership: &Membership, other: &Member) -> Problem {
+    let conflict = format!("node {} already uses the address {}", other.node, other.addresses.peer);
+    if other.node == membership.options.node || clock_probes::probe(membership, other.node, &[]).await {
+        return invalid(format!("{conflict}; set node.host or listen.peer"));
     }
+    Problem::new(Code::NotReady, format!("{conflict}; unless it has just stopped, set node.host or listen.peer"))
+}
+
+/// Returns the change that adds the node.
+fn admission_of(topology: &Topology, request: &JoinRequest) -> Result<Change, Problem> {
+    let JoinRequest { region, zone, key_fingerprint, release, .. } = request.clone();
     if topology.members.iter().filter(|member| member.state == MemberState::Joining).count() >= JOINING_MAX {
         return Err(invalid(format!(
             "{JOINING_MAX} admitted nodes have not started yet; start them, or remove them with `nethical node leave`"

@@ -47,6 +47,25 @@ fn nodes_join_concurrently_with_one_token_and_restart_without_it() {
 }
 
 #[test]
+fn a_node_that_lost_its_disk_joins_again_at_once_at_the_same_address() {
+    let mut machines = Machines::take();
+    let first = create(&mut machines, "");
+    machines.ok("nethical node token create --region eu-west-1 >token");
+    let join = |name: &str, host: &str| {
+        format!("{} NETHICAL_JOIN_ADDRESS={first} NETHICAL_JOIN_TOKEN=$(cat token)", variables(name, host, "eu-west-1"))
+    };
+    let host = Machines::new_host();
+    machines.start_with("n2", &join("n2", &host));
+    machines.start_with("n3", &join("n3", &Machines::new_host()));
+    machines.until("nethical status", "survives any one node");
+
+    // Node 1 leads the control group, so the cluster can admit a node while it still counts `n2` as present.
+    machines.kill("n2");
+    machines.start_with("empty", &join("empty", &host));
+    machines.until("cat empty.log", "as node 4");
+}
+
+#[test]
 fn an_alarm_survives_a_restart() {
     let mut machines = Machines::take();
     let host = create(&mut machines, "");
