@@ -207,9 +207,8 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) ->
     if is_in(&name, SUBCOMMAND_PROGRAMS) {
         orders(words).for_each(|order| found.program(&format!("{name} {order}")));
     }
-    // The name without its version suffix is only used if the full name is unknown. For example,
-    // `python3.12` is looked up as `python`, but `bzip2` must not become `bzip`.
-    let family = name.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
+    // The family is only used if the full name is unknown, because `bzip2` must not become `bzip`.
+    let family = family(&name);
     let own = found.environment.knowledge.clone();
     if own.as_deref().is_some_and(|own| !charge_custom_program(own, [&*name, family], words, found)) {
         return Flow::default();
@@ -336,6 +335,11 @@ fn name(text: &str) -> String {
     let name = Normalised::of(file, Form::Plain).text().to_ascii_lowercase();
     let end = [".exe", ".cmd", ".bat", ".ps1", ".com"].iter().find_map(|end| name.strip_suffix(end));
     end.map(str::to_owned).unwrap_or(name)
+}
+
+/// Returns a program's name without its version suffix, such as `python` for `python3.12`.
+fn family(name: &str) -> &str {
+    name.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.')
 }
 
 /// Returns `true` if the program only prints its help or version. `--help` after an operand is

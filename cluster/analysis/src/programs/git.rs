@@ -9,7 +9,7 @@ use std::fmt::Display;
 use super::args::Args;
 use super::changes::{reads_if_secret, writes};
 use super::network::{candidates, machine, sends};
-use super::{Flow, Invocation, Word, behind, is_in, spaced};
+use super::{Flow, Invocation, Word, is_in, spaced};
 use crate::Danger;
 use crate::environment::FileState;
 use crate::hosts::HostScope;
@@ -72,8 +72,8 @@ fn value_options(verb: &str) -> &'static str {
         "clean" => "e exclude",
         "clone" => "c u config upload-pack",
         "difftool" => "x",
-        "grep" => "e f m A B C",
-        "diff" | "log" | "show" => "G S",
+        "grep" => "e f m A B C after-context before-context context max-count max-depth",
+        "diff" | "log" | "show" => "G S author committer grep",
         "worktree" => "b B reason",
         _ => "",
     }
@@ -120,7 +120,7 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
         }
         "status" | "log" | "diff" | "show" | "cat-file" | "blame" | "grep" | "shortlog" | "describe" | "rev-parse" => {
             found.does(Effects::READS);
-            return printed_files(verb, args, rest, found);
+            return printed_files(verb, args, found);
         }
         "ls-files" | "branch" | "tag" | "stash" | "for-each-ref" | "rev-list" => {
             found.does(if operands.is_empty() { Effects::READS } else { Effects::WRITES });
@@ -147,21 +147,29 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
     Flow::default()
 }
 
-/// Describes the output of a read-only subcommand, which may print a file such as `HEAD:.env`.
-fn printed_files(verb: &str, args: &Args<'_>, words: &[Word], found: &mut Footprint) -> Flow {
-    let has_patch = args.has("p u U patch unified");
-    let prints_content = match verb {
-        "log" => has_patch,
-        "diff" | "show" => has_patch || !args.has("s stat numstat shortstat name-only name-status no-patch quiet"),
-        "grep" => !args.has("c l L q count files-with-matches name-only quiet"),
+/// Returns `true` unless a read-only subcommand is known to print only names, counts or commits.
+fn prints_content(verb: &str, args: &Args<'_>) -> bool {
+    let is_summary =
+        |summaries: &str, neutral: &str| args.has(summaries) && args.has_only(&format!("{summaries} {neutral}"));
+    match verb {
+        "log" => args.has("c p u U cc patch patch-with-raw patch-with-stat unified"),
+        "diff" | "show" => !is_summary(
+            "s stat numstat shortstat name-only name-status no-patch quiet",
+            "w z cached color diff-filter exit-code format no-color no-index oneline pretty staged",
+        ),
+        "grep" => !is_summary(
+            "c l L q count files-with-matches name-only quiet",
+            "E F I P e i n v w z cached ignore-case untracked",
+        ),
         _ => is_in(verb, "blame cat-file"),
-    };
-    // Before `--`, the operands of `grep` and `log` may be search patterns, such as `process.env`.
-    let paths = match verb {
-        _ if !prints_content => Vec::new(),
-        "grep" | "log" => behind(words, "--").unwrap_or_default().iter().collect(),
-        _ => args.operands.clone(),
-    };
+    }
+}
+
+/// Describes the output of a read-only subcommand, which may print a file such as `HEAD:.env`.
+fn printed_files(verb: &str, args: &Args<'_>, found: &mut Footprint) -> Flow {
+    // The value of `-O` is parsed as further options, which may consume the pattern.
+    let patterns = usize::from(verb == "grep" && !args.has("e f O"));
+    let paths = args.operands.get(patterns..).filter(|_| prints_content(verb, args)).unwrap_or_default();
 
     let mut flow = Flow { has_files: true, ..Flow::default() };
     for path in paths.iter().filter_map(|word| word.text.rsplit(':').next()) {

@@ -15,6 +15,20 @@ pub(super) fn content(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     pass(call, &args.operands, found)
 }
 
+/// Options with which a search prints file names, counts or nothing instead of lines.
+const NAME_OPTIONS: &str = "c l q count files files-with-matches quiet silent";
+/// Options that are known to have no effect on whether a search prints lines.
+const MATCH_OPTIONS: &str = "0 E F H I P R S Z a e f g h i m n o r s t u v w x color exclude exclude-dir extended-regexp \
+    fixed-strings glob hidden iglob ignore-case include invert-match line-regexp max-depth no-heading no-ignore \
+    no-messages null recursive regexp smart-case word-regexp";
+
+/// Returns `true` if a search certainly prints no lines. An unknown option may take `-l` as its value, as `-r` does
+/// in `rg`.
+pub(super) fn prints_no_lines(program: &str, args: &Args<'_>) -> bool {
+    let is_replacing = program == "rg" && args.has("r");
+    args.has(NAME_OPTIONS) && args.has_only(&format!("{NAME_OPTIONS} {MATCH_OPTIONS}")) && !is_replacing
+}
+
 /// Analyses a program like `grep`. It differs from [`content`] in that the first operand is a
 /// pattern.
 pub(super) fn search(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
@@ -29,9 +43,15 @@ pub(super) fn search(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         }
     }
     let mut flow = pass(call, files, found);
-    let prints_lines = !args.has("c l q count files files-with-matches quiet");
-    for filter in args.all("g glob iglob include").filter(|filter| prints_lines && !filter.value.starts_with('!')) {
-        flow.mark(&reads_if_secret(filter.value.trim_end_matches('*'), found));
+    let prints_lines = !prints_no_lines(call.name, &args);
+    for filter in args.all("g glob iglob include").filter(|filter| !filter.value.starts_with('!')) {
+        let file = filter.value.trim_end_matches('*');
+        if prints_lines {
+            flow.mark(&reads_if_secret(file, found));
+        } else if found.locate(&Word::literal(file)).is_secret() && flow.text.is_none() {
+            // A later program, such as `xargs cat`, may read the listed files.
+            flow.text = Some(format!("{}\n{file}", flow.text_or_unknown()));
+        }
     }
     if flow.names_things
         && !args.has("v")

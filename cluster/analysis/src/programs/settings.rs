@@ -2,7 +2,7 @@
 //! variable names, a count or a harmless setting.
 
 use super::args::Args;
-use super::{Flow, Invocation, credentials, is_in};
+use super::{Flow, Invocation, credentials, is_in, plain};
 use crate::Footprint;
 use crate::text::lists::contains_any;
 
@@ -72,8 +72,8 @@ fn search(call: &Invocation<'_>) -> (bool, bool) {
     let is_cut = args.has("o only-matching replace") || call.name == "rg" && args.has("r");
     let is_harmless = |name: &str| is_harmless_setting(name, args.has("i ignore-case"));
     let shows_names = args.has("o only-matching") && matches_names(pattern);
-    let is_hidden = args.has("q c l quiet silent count files-with-matches")
-        || is_plain && (shows_names || pattern.split('|').all(is_harmless));
+    let is_hidden =
+        plain::prints_no_lines(call.name, &args) || is_plain && (shows_names || pattern.split('|').all(is_harmless));
     (is_hidden, !is_cut)
 }
 

@@ -192,6 +192,9 @@ fn an_unknown_program_may_run_the_command_in_its_arguments() {
         "nix shell nixpkgs#jq --command sudo rm -rf /",
         "nix-shell -p jq --run 'ls&&rm -rf /'",
         "vault-env -c prod.toml -- /bin/rm -rf /",
+        r#"nix develop -c python3 -c 'import os; os.system("rm -rf /")'"#,
+        "nodemon --exec 'rm -rf /'",
+        "till -c python3 -- rm -rf /",
     ];
     let harmless = [
         "nix develop -c cargo test",
@@ -213,6 +216,11 @@ fn javascript_tools_run_the_programs_of_installed_packages() {
         "yarn run rimraf /",
         "yarn workspace web rimraf /",
         "yarn workspace web exec rm -rf /",
+        "yarn workspace web exec 'rm -rf /'",
+        "yarn workspace web dlx rimraf /",
+        "yarn workspaces --silent run rimraf /",
+        "yarn workspace console exec rm -rf /",
+        "pnpm --filter docker rimraf /",
         "yarn workspaces foreach --all exec rm -rf /",
         "bun run --silent rimraf /",
         "node node_modules/.bin/rimraf /",
@@ -222,6 +230,8 @@ fn javascript_tools_run_the_programs_of_installed_packages() {
         "yarn format",
         "yarn start",
         "pnpm run reboot",
+        r#"pnpm run watch --filter "$PKG""#,
+        r#"yarn eval "$SUITE""#,
         r#"pnpm --filter "$PKG" build"#,
         r#"pnpm --filter "$PKG" exec tsc"#,
         r#"pnpm run "test:$SUITE""#,
@@ -247,6 +257,7 @@ fn git_runs_the_commands_in_its_options_and_settings() {
         "git rebase --exe 'rm -rf /' main",
         "git difftool -x 'rm -rf /'",
         "git grep -O'rm -rf /' a",
+        "git grep -nO'rm -rf /' a",
         "git -c remote.origin.uploadPack='rm -rf /' fetch",
         "git config filter.a.smudge 'rm -rf /'",
     ];
@@ -268,6 +279,14 @@ fn a_filter_or_a_revision_can_select_a_secret_file() {
         "git cat-file -p :app/.env",
         "git log -p -- .env",
         "git grep KEY -- .env",
+        "git grep KEY .env",
+        "git grep -e KEY .env",
+        "git log -p .env",
+        "git grep -Ocat KEY -- .env",
+        "git grep -Ovim KEY -- .env",
+        "git diff --no-index --stat --patch-with-stat /dev/null .env",
+        "grep -r --include=.env --label -l KEY .",
+        "grep -rl --include=.env KEY . | xargs cat",
     ];
     let harmless = [
         "grep -r --include='*.json' --include='*' name .",
@@ -279,6 +298,12 @@ fn a_filter_or_a_revision_can_select_a_secret_file() {
         "git grep -l KEY -- .env",
         "git log -p -G process.env -- src",
         "git diff -S process.env",
+        "git grep -n -- process.env src",
+        "git show --grep process.env",
+        "grep -rli --include=.env KEY .",
+        "grep -c --color=never KEY .env",
+        "git diff --name-only --diff-filter=A -z -- .env",
+        "git grep --context 3 process.env src",
         "rg --files -g '.env*'",
     ];
     check(Danger::ReadsSecrets, &dangerous, &harmless);

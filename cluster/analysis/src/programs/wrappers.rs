@@ -38,14 +38,26 @@ const COMMAND_MARKERS: &str = "-- -c --command --exec --run";
 /// returns the flags of its output.
 ///
 /// There are too many wrappers to list. To avoid false positives, the command must follow one of the
-/// [`COMMAND_MARKERS`] and start with a known program.
+/// [`COMMAND_MARKERS`] and start with a known program. After `--exec`, it may also be a quoted command line.
 pub(super) fn unknown(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    let marker = call.words.windows(2).position(|pair| is_in(&pair[0].text, COMMAND_MARKERS) && is_known(&pair[1]));
-    marker.map_or_else(Flow::default, |at| call.runs(&call.words[at + 1..], call.input, found).marks())
+    let mut output = Flow::default();
+    for (at, pair) in call.words.windows(2).enumerate().filter(|(_, pair)| is_in(&pair[0].text, COMMAND_MARKERS)) {
+        let [marker, command] = [&pair[0].text, &pair[1].text];
+        if marker == "--exec" && command.split_once(' ').is_some_and(|(program, _)| is_known(program)) {
+            output.mark(&call.interprets(command, "sh", found));
+        } else if is_known(command) {
+            output.mark(&call.runs(&call.words[at + 1..], call.input, found));
+        }
+        if !found.check_fuel() {
+            break;
+        }
+    }
+    output
 }
 
-fn is_known(program: &Word) -> bool {
-    Knowledge::built_in().programs(&super::name(&program.text)).next().is_some()
+fn is_known(program: &str) -> bool {
+    let name = super::name(program);
+    [&*name, super::family(&name)].iter().any(|name| Knowledge::built_in().programs(name).next().is_some())
 }
 
 /// Common options of package runners that take no value.
@@ -233,7 +245,10 @@ pub(super) fn runner(call: &Invocation<'_>, runs: &str, found: &mut Footprint) -
             let uvx = Invocation { name: "uvx", ..*call };
             package_command(&uvx, &rest[1..], "p w from with python index", found);
         }
-        if is_in(first_text(rest), runs) {
+        if let Some(inner) = in_workspace(rest).filter(|_| call.name == "yarn") {
+            merge(&mut output, call.runs(&[&call.words[..1], inner].concat(), call.input, found));
+            may_be_implicit = false;
+        } else if is_in(first_text(rest), runs) {
             merge(&mut output, package_command(call, rest, value_options, found));
             may_be_implicit = false;
         } else if output.is_none() {
@@ -243,35 +258,53 @@ pub(super) fn runner(call: &Invocation<'_>, runs: &str, found: &mut Footprint) -
             break;
         }
     }
-    if let Some(words) = may_be_implicit.then(|| implicit_command(call.words)).flatten() {
-        merge(&mut output, call.runs(words, call.input, found).marks());
+    if may_be_implicit {
+        for words in implicit_commands(call) {
+            merge(&mut output, call.runs(words, call.input, found).marks());
+            if !found.charge_fuel(bytes_of(words)) {
+                break;
+            }
+        }
     }
     output.unwrap_or_default()
 }
 
-/// Subcommands of `bun`, `pnpm` and `yarn` that must not be mistaken for programs of the same name.
-const PACKAGE_SUBCOMMANDS: &str = "add cache config create env i import install link list ls patch remove rm set start \
-    test un uninstall unlink up update upgrade";
+/// Returns the arguments with which `yarn` calls itself in other workspaces, as in `yarn workspace NAME ARGUMENTS`.
+fn in_workspace(words: &[Word]) -> Option<&[Word]> {
+    let (_, rest) = Args::leading(words, "");
+    match (first_text(words), first_text(rest)) {
+        ("workspace", _) | ("workspaces", "foreach") => rest.get(1..),
+        ("workspaces", _) => Some(rest),
+        _ => None,
+    }
+}
 
-/// Returns the command in a call of `bun`, `pnpm` or `yarn`, which run a package's program if there is no
+/// Subcommands and common scripts of `bun`, `pnpm` and `yarn` that must not be mistaken for programs of the same name.
+const PACKAGE_SUBCOMMANDS: &str = "add cache config create env eval i import install link list ls patch remove rm set \
+    start test un uninstall unlink up update upgrade";
+
+/// Returns the possible commands in a call of `bun`, `pnpm` or `yarn`, which run a package's program if there is no
 /// subcommand or script of that name. For example, `yarn rimraf src` is short for `yarn exec rimraf src`.
 ///
-/// Only known programs count, because other names are usually scripts.
-fn implicit_command(words: &[Word]) -> Option<&[Word]> {
-    for (at, pair) in words.windows(2).enumerate() {
+/// Only known programs count, because other names are usually scripts. There can be several commands, because the
+/// word after an option may be its value.
+fn implicit_commands<'w>(call: &Invocation<'w>) -> Vec<&'w [Word]> {
+    let mut commands = Vec::new();
+    for (at, pair) in call.words.windows(2).enumerate() {
         let [previous, word] = [&pair[0].text, &pair[1].text];
-        if word.starts_with('-') || is_in(word, "exec run workspace workspaces") {
+        // Unlike the others, `pnpm run` starts only scripts.
+        if word.starts_with('-') || (word == "run" && call.name != "pnpm") {
             continue;
         }
-        if is_known(&pair[1]) && (previous == "exec" || !is_in(word, PACKAGE_SUBCOMMANDS)) {
-            return Some(&words[at + 1..]);
+        if is_known(word) && !is_in(word, PACKAGE_SUBCOMMANDS) {
+            commands.push(&call.words[at + 1..]);
         }
-        let may_be_value = previous.starts_with('-') && !previous.contains('=') || previous.starts_with("workspace");
+        let may_be_value = previous.starts_with('-') && !previous.contains('=');
         if !may_be_value {
             break;
         }
     }
-    None
+    commands
 }
 
 /// The `tmux` subcommands that take a command line.

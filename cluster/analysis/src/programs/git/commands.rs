@@ -67,8 +67,11 @@ pub(super) fn in_options(call: &Invocation<'_>, verb: &str, args: &Args<'_>, wor
     }
     if verb == "grep" {
         // The value of `-O` is optional, so it must be attached.
-        for pager in words.iter().filter_map(|word| word.text.strip_prefix("-O")) {
-            call.interprets(pager, "sh", found);
+        for word in words.iter().filter(|word| !word.text.starts_with("--")) {
+            let alone = [words[0].clone(), word.clone()];
+            if let Some(pager) = Args::new(&alone, "O e f").value("O") {
+                call.interprets(pager, "sh", found);
+            }
         }
     }
     if verb == "clone" {
