@@ -99,6 +99,8 @@ pub type Segments = BTreeMap<(GroupId, u64), Copies>;
 pub struct Findings<'a> {
     /// The plan of the run.
     pub plan: &'a Plan,
+    /// When the logs had been read, in milliseconds of true time since the start of the run.
+    pub gathered_ms: u64,
     /// The requests that clients sent and the responses that they received.
     pub history: History,
     /// All client requests, keyed by request id.

@@ -98,6 +98,7 @@ pub async fn gather<'a>(plan: &'a Plan, workload: &Workload, rng: &mut ChaCha12R
     let history = workload.history.clone();
     Findings {
         plan,
+        gathered_ms: fleet.clock().real().as_millis() as u64,
         history,
         operations,
         entries,
