@@ -31,6 +31,7 @@ RESERVE_BYTES = 6 * 10**9
 TIERING_S = 1_800
 SAMPLES = 40
 RESTARTS = 3
+PAGES_MAX = 20
 
 
 def action(rng):
@@ -81,13 +82,27 @@ def wait_until_cold(cluster, client, rng):
         time.sleep(5)
 
 
+def read_first_record(client, path):
+    """Requests pages until one has a record.
+
+    A page of a query can be empty, because its work is limited, or because a download from the cold tier timed out.
+    """
+    response = client.request("GET", path)
+    for _ in range(PAGES_MAX):
+        if b'"leaf' in response:
+            return
+        page = json.loads(response)
+        if not (page["more"] or page.get("missing_partitions")):
+            break
+        response = client.request("GET", f"{path}&cursor={page['cursor']}")
+    sys.exit(f"{path} returned no record: {response}")
+
+
 def median_ms(client, paths):
     def elapsed_ms(path):
         begun = time.monotonic()
-        response = client.request("GET", path)
-        elapsed_s = time.monotonic() - begun
-        assert b'"leaf' in response, f"{path} returned no record"
-        return 1_000 * elapsed_s
+        read_first_record(client, path)
+        return 1_000 * (time.monotonic() - begun)
 
     return round(statistics.median(map(elapsed_ms, paths)), 1)
 
