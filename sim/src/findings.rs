@@ -9,7 +9,6 @@ use rand_chacha::ChaCha12Rng;
 
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit::tree::{Frontier, leaf_hash};
-use nethical_cluster::api::Service;
 use nethical_cluster::control::sync::FactsV2;
 use nethical_cluster::start::handles::NodeHandles;
 use nethical_env::Clock;
@@ -17,7 +16,6 @@ use nethical_protocol::api::*;
 use nethical_protocol::control::RevisedFact;
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, NodeId};
 
-use crate::administrator::Execute;
 use crate::check::retention::ReadTimes;
 use crate::check::trail::proofs::ProofResponse;
 use crate::check::{Entry, Findings, Log};
@@ -73,13 +71,13 @@ pub async fn gather<'a>(plan: &'a Plan, workload: &Workload, rng: &mut ChaCha12R
             ];
             fleet.event(Some(node), "log", &fields);
             logs.insert((group, node), log);
-            reader = Some(running.service);
+            reader = Some(running);
         }
-        if let Some(service) = reader {
+        if let Some(reader) = reader {
             let before_ns = log_time(fleet, group);
-            entries.extend(read_entries(&service, group).await);
+            entries.extend(read_entries(&reader, group).await);
             kept.read_at.insert(group, (before_ns, log_time(fleet, group)));
-            log_keys.insert(group, keys::of_log(&service, group).await);
+            log_keys.insert(group, keys::of_log(&reader, group).await);
         }
     }
     let operations = workload.history.operations();
@@ -149,7 +147,7 @@ async fn request_proof(fleet: &Fleet, response: DecisionResponse) -> Option<Proo
     let id = response.id;
     let holds = |running: &RunningNode| running.handles.replicas.partition(group).is_some();
     let (node, running) = fleet.running_nodes().into_iter().find(|(_, running)| holds(running))?;
-    let answer = running.service.execute(GetReceipt { decision_id: id }).await;
+    let answer = running.execute(GetReceipt { decision_id: id }).await;
     let answer = answer.map(|view| (view.leaf, view.receipt)).map_err(|error| error.to_string());
     Some(ProofResponse { id, leaf_hash: response.leaf_hash, node, answer })
 }
@@ -218,7 +216,7 @@ async fn read_cluster_logs(fleet: &Fleet) -> BTreeMap<NodeId, Vec<Vec<u8>>> {
 }
 
 /// Reads all audit records of a Raft group through one node's API.
-pub async fn read_entries(service: &dyn Service, group: GroupId) -> Vec<Entry> {
+pub async fn read_entries(running: &RunningNode, group: GroupId) -> Vec<Entry> {
     let mut entries = Vec::new();
     let mut cursor = None;
     loop {
@@ -229,7 +227,7 @@ pub async fn read_entries(service: &dyn Service, group: GroupId) -> Vec<Entry> {
             cursor,
             ..EntryQuery::default()
         };
-        let Ok(page) = service.execute(ListEntries { query }).await else { return entries };
+        let Ok(page) = running.execute(ListEntries { query }).await else { return entries };
         entries.extend(page.entries.into_iter().map(entry_of));
         if !page.more || !page.missing_partitions.is_empty() {
             return entries;
@@ -286,7 +284,7 @@ async fn unfinished(fleet: &Fleet) -> Vec<String> {
     let Some((_, reader)) = running.first().filter(|_| running.len() == fleet.nodes().len()) else { return Vec::new() };
     let mut left = Vec::new();
     for _ in 0..ERASURE_TIMEOUT_S {
-        let views = reader.service.execute(ListErasures {}).await.unwrap_or_default();
+        let views = reader.execute(ListErasures {}).await.unwrap_or_default();
         left = views.into_iter().filter(|view| view.state != "erased").collect();
         if left.is_empty() {
             break;

@@ -20,7 +20,6 @@ use nethical_env::{Clock, Scope, timeout};
 use nethical_protocol::api::{FsckNode, GetStats, StatsQuery};
 use nethical_protocol::ids::{GroupId, NodeId};
 
-use crate::administrator::Execute;
 use crate::check::{Findings, notifications, sometimes, stats};
 use crate::engine::clock::SimClock;
 use crate::engine::rng;
@@ -456,7 +455,7 @@ impl Run {
         let Some((_, running)) = self.workload.fleet.running_nodes().into_iter().next() else { return };
         // Set the end of the range explicitly, because the node's clock may be wrong.
         let query = StatsQuery { to_ns: Some(u64::MAX / 4), ..StatsQuery::default() };
-        let wrong = match running.service.execute(GetStats { query }).await {
+        let wrong = match running.execute(GetStats { query }).await {
             Ok(view) => stats::check(findings, &view),
             Err(problem) => Some(problem.to_string()),
         };

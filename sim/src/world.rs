@@ -27,11 +27,14 @@ use nethical_env::{Clock, Env, Scope, Transport};
 use nethical_fakes::{DiskLatency, MemoryDisk, MemoryKv};
 use nethical_ledger::version;
 use nethical_os::presence::PresenceTable;
+use nethical_protocol::api::Operation;
+use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;
 use nethical_protocol::topology::Topology;
 use nethical_protocol::version::{Release, VersionRange};
 
+use crate::administrator::Execute;
 use crate::engine::clock::SimClock;
 use crate::engine::rng;
 use crate::engine::runtimes::Incarnations;
@@ -121,6 +124,21 @@ pub struct RunningNode {
     pub service: ClusterService,
     /// Handles to the node's internal components, which the checks inspect.
     pub handles: Arc<start::handles::NodeHandles>,
+}
+
+impl RunningNode {
+    /// Executes an API operation as a task of this node, with all permissions.
+    ///
+    /// The operation must not run in the caller's task, because the caller may use another Tokio
+    /// runtime. openraft would then compare times from the clocks of two runtimes.
+    ///
+    /// # Errors
+    /// Returns the operation's error, or `outcome-unknown` if the node stops first.
+    pub async fn execute<O: Operation>(&self, operation: O) -> Result<O::Response, Problem> {
+        let service = self.service.clone();
+        let task = self.scope.spawn(async move { service.execute(operation).await });
+        task.await.unwrap_or_else(|_| Err(Problem::new(Code::OutcomeUnknown, "the node is down")))
+    }
 }
 
 /// All simulated machines of a run. Clones share the same state.

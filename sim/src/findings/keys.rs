@@ -4,16 +4,14 @@ use std::time::Duration;
 
 use nethical_audit::note::{KeyKind, VerifierKey};
 use nethical_audit::signing_keys::generations_of;
-use nethical_cluster::api::Service;
 use nethical_cluster::audit::signing;
 use nethical_cluster::audit::signing::signing_seeds::{SigningSeeds, public_of};
 use nethical_env::Clock;
 use nethical_protocol::api::*;
 use nethical_protocol::ids::{GroupId, LogId, NodeId};
 
-use crate::administrator::Execute;
 use crate::check::trail::signing::Keys;
-use crate::world::{CLUSTER, Fleet};
+use crate::world::{CLUSTER, Fleet, RunningNode};
 
 /// Time allowed for key rotations to complete after the cluster has recovered, in seconds.
 const TIMEOUT_S: usize = 60;
@@ -27,7 +25,7 @@ pub async fn gather(fleet: &Fleet) -> Keys {
     };
     let mut unfinished = Vec::new();
     for _ in 0..TIMEOUT_S {
-        let keys = reader.service.execute(GetVerifierKeys {}).await.unwrap_or_default();
+        let keys = reader.execute(GetVerifierKeys {}).await.unwrap_or_default();
         unfinished = left(&keys);
         if unfinished.is_empty() {
             break;
@@ -57,9 +55,9 @@ fn left(keys: &VerifierKeys) -> Vec<String> {
 
 /// Requests from a node the public keys that verify a Raft group's audit log. Keys from before and
 /// after every key rotation are included.
-pub async fn of_log(service: &dyn Service, group: GroupId) -> Vec<String> {
+pub async fn of_log(running: &RunningNode, group: GroupId) -> Vec<String> {
     let origin = LogId { group, era: 1 }.origin(CLUSTER);
-    let keys = service.execute(GetVerifierKeys {}).await.unwrap_or_default();
+    let keys = running.execute(GetVerifierKeys {}).await.unwrap_or_default();
     generations_of(&keys).keys(&origin).iter().map(ToString::to_string).collect()
 }
 

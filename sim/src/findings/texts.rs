@@ -8,15 +8,13 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use nethical_cluster::api::Service;
 use nethical_protocol::api::*;
 use nethical_protocol::ids::{DecisionId, NodeId};
 
-use crate::administrator::Execute;
 use crate::check::trail::text::{Hit, TextSearchResult};
 use crate::plan::tenants::SPREAD;
 use crate::workload::has_text_search;
-use crate::world::Fleet;
+use crate::world::{Fleet, RunningNode};
 
 /// Number of words to search for on each node.
 const WORDS: usize = 3;
@@ -32,15 +30,15 @@ pub async fn gather(fleet: &Fleet) -> Vec<TextSearchResult> {
         return all;
     }
     for (node, running) in fleet.running_nodes() {
-        let Ok(before) = pages(&running.service, None, true).await else { continue };
+        let Ok(before) = pages(&running, None, true).await else { continue };
         let mut answers = Vec::new();
         for (number, text) in search_terms(&before).into_iter().enumerate() {
-            let found = pages(&running.service, Some(text.clone()), number % 2 == 0).await.map(hits_of);
+            let found = pages(&running, Some(text.clone()), number % 2 == 0).await.map(hits_of);
             answers.push((text, found));
         }
         // Read all records again. If a body was readable only before or only after the searches,
         // for example because it expired, the searches may or may not return it.
-        let Ok(after) = pages(&running.service, None, true).await else { continue };
+        let Ok(after) = pages(&running, None, true).await else { continue };
         for (text, found) in answers {
             let there = matching(&before, &text).intersection(&matching(&after, &text)).copied().collect();
             let mut may_be = matching(&before, &text);
@@ -100,7 +98,7 @@ fn split(text: &str, words: &mut BTreeSet<String>) {
     words.extend(parts.filter(|word| !word.is_empty()).map(str::to_owned));
 }
 
-async fn pages(service: &dyn Service, text: Option<String>, ascending: bool) -> Result<Vec<EntryView>, String> {
+async fn pages(running: &RunningNode, text: Option<String>, ascending: bool) -> Result<Vec<EntryView>, String> {
     let mut entries = Vec::new();
     let mut cursor = None;
     for _ in 0..PAGES_MAX {
@@ -112,7 +110,7 @@ async fn pages(service: &dyn Service, text: Option<String>, ascending: bool) -> 
             cursor,
             ..EntryQuery::default()
         };
-        let page = service.execute(ListEntries { query }).await.map_err(|problem| problem.to_string())?;
+        let page = running.execute(ListEntries { query }).await.map_err(|problem| problem.to_string())?;
         if !page.missing_partitions.is_empty() {
             return Err(format!("partitions {:?} did not respond", page.missing_partitions));
         }

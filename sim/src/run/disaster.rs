@@ -555,7 +555,7 @@ impl Run {
         let before: BTreeMap<_, _> = findings.entries.iter().map(|entry| (entry.id, &entry.body_state)).collect();
         for (_, running) in self.workload.fleet.running_nodes() {
             for replica in running.handles.replicas.partitions().iter().filter(|one| one.leader_state().is_some()) {
-                for entry in read_entries(&running.service, replica.group.id()).await {
+                for entry in read_entries(&running, replica.group.id()).await {
                     sometimes!(entry.body_state.as_deref() == Some("erased"), "an erased body was restored as erased");
                     let is_right = match (before.get(&entry.id), entry.body_state.as_deref()) {
                         (Some(Some(_)), now) => now.is_some(),
@@ -579,10 +579,10 @@ impl Run {
 /// Checks that a query on the node returns the record `id`, and that the record's receipt proves
 /// the inclusion of `leaf_hash`.
 async fn query_and_prove(running: &RunningNode, id: DecisionId, leaf_hash: &Hash) -> Checked {
-    let entries = read_entries(&running.service, id.log.group).await;
+    let entries = read_entries(running, id.log.group).await;
     ensure!(entries.iter().any(|entry| entry.id == id), "a query does not return the record");
 
-    let view = running.service.execute(GetReceipt { decision_id: id }).await.map_err(|error| error.to_string())?;
+    let view = running.execute(GetReceipt { decision_id: id }).await.map_err(|error| error.to_string())?;
     let proof = Proof::parse(&view.receipt).map_err(|error| error.to_string())?;
     let checkpoint = Checkpoint::parse_unverified(&proof.checkpoint).map_err(|error| error.to_string())?;
     let is_included = verify_inclusion(leaf_hash, id.leaf_index, checkpoint.size, &proof.hashes, &checkpoint.root);
