@@ -527,7 +527,7 @@ fn a_list_of_directories_has_a_limited_length() {
         )
     };
     assert!(Bundle::parse(&rule(100)).is_ok());
-    assert!(Bundle::parse(&rule(1_000)).is_err_and(|error| error.message.contains("at most 1024 bytes")));
+    assert!(Bundle::parse(&rule(400)).is_err_and(|error| error.message.contains("at most 1024 bytes")));
 }
 
 #[test]

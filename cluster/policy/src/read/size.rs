@@ -24,6 +24,10 @@ const OPERATORS_MAX: usize = 400;
 const NESTING_MAX: usize = 32;
 /// Maximum length of a chain of attribute accesses and method calls, such as `context.a.b`.
 const ACCESSES_MAX: usize = 32;
+/// Maximum length of a qualified name, or of a string literal with its quotes. To suggest a correction for an
+/// unknown name, Cedar computes edit distances, which takes hundreds of bytes of memory for each
+/// byte of the name. A `like` pattern is limited by [`POLICY_TOKENS_MAX`] instead.
+const TOKEN_BYTES_MAX: usize = 2_048;
 
 /// Checks the size of the statements at the given byte ranges of `text`. Returns an error for the
 /// first limit that is exceeded.
@@ -50,6 +54,9 @@ struct PolicySize {
     tokens: usize,
     operators: usize,
     follows_like: bool,
+    follows_colons: bool,
+    /// The length of the current token, or of a qualified name such as `Action::"read"` so far.
+    token_bytes: usize,
     /// The scanner state for the text inside the innermost open bracket.
     group: Group,
     /// The scanner states for the enclosing brackets, outermost first.
@@ -73,8 +80,15 @@ struct Group {
 
 impl PolicySize {
     fn add(&mut self, token: &[u8]) {
-        // Each character of a `like` pattern becomes a separate node in the policy's JSON form.
-        self.tokens += if self.follows_like { token.len() } else { 1 };
+        if self.follows_like {
+            // Each character of a `like` pattern becomes a separate node in the policy's JSON form.
+            self.tokens += token.len();
+        } else {
+            self.tokens += 1;
+            let is_qualified = self.follows_colons || token == b"::";
+            self.token_bytes = token.len() + if is_qualified { self.token_bytes } else { 0 };
+        }
+        self.follows_colons = token == b"::";
         self.follows_like = token == b"like";
         if matches!(token, b"||" | b"&&" | b"+" | b"-" | b"*" | b"!" | b"!=" | b"(" | b"[" | b"{" | b"if") {
             self.operators += 1;
@@ -123,6 +137,8 @@ impl PolicySize {
             Some((format!("a policy may have at most {OPERATORS_MAX} operators and brackets"), SPLIT))
         } else if self.group.accesses > ACCESSES_MAX {
             Some((format!("a policy may chain at most {ACCESSES_MAX} attributes and methods (as in `a.b.c`)"), ""))
+        } else if self.token_bytes > TOKEN_BYTES_MAX {
+            Some((format!("a name or string may have at most {TOKEN_BYTES_MAX} bytes"), ""))
         } else if self.tokens > POLICY_TOKENS_MAX {
             Some((
                 format!("a policy may have at most {POLICY_TOKENS_MAX} tokens (names, values and operators)"),
@@ -163,6 +179,9 @@ mod tests {
             (rule(&nested("(", "context", ".a.a.a)", 20)), "at most 32 attributes"),
             (rule(&nested("(", "principal", " is Agent in principal)", 30)), "policy may have at most 16384 tokens"),
             (rule(&format!("context.args.a like \"{}\"", "a".repeat(20_000))), "policy may have at most 16384 tokens"),
+            (rule(&format!("action == Action::\"{}\"", "a".repeat(3_000))), "at most 2048 bytes"),
+            (rule(&format!("context.{}", "a".repeat(3_000))), "at most 2048 bytes"),
+            (rule(&format!("principal is {}A", "A::".repeat(1_000))), "at most 2048 bytes"),
             (set(8_000).repeat(5), "a policy bundle may have at most 70000 tokens"),
         ] {
             let problem = Bundle::parse(&text).expect_err(limit);
