@@ -7,9 +7,9 @@ mod reach;
 use std::fmt::Display;
 
 use super::args::Args;
-use super::changes::{reads_if_secret, writes};
+use super::changes::writes;
 use super::network::{candidates, machine, sends};
-use super::{Flow, Invocation, Word, is_in, spaced};
+use super::{Flow, Invocation, Word, is_in, plain, spaced};
 use crate::Danger;
 use crate::environment::FileState;
 use crate::hosts::HostScope;
@@ -21,6 +21,12 @@ const GLOBAL_VALUE_OPTIONS: &str = "C c git-dir work-tree namespace config-env s
 /// Subcommands that modify a repository's files or commits.
 const CHANGING: &str =
     "add am apply checkout cherry-pick clean commit init merge mv pull rebase reset restore revert rm switch";
+
+/// Common options with which `git log` prints no file contents. The digits are those of a count, as in `-20`.
+const LOG_OPTIONS: &str = "0 1 2 3 4 5 6 7 8 9 G S i n s z abbrev-commit after all author before branches color committer \
+    date decorate diff-filter first-parent follow format full-history graph grep max-count merges name-only \
+    name-status no-color no-merges no-patch numstat oneline pretty raw remotes reverse shortstat since source stat \
+    summary tags until";
 
 /// Records that the action irreversibly loses changes or commits.
 pub(super) fn lost(found: &mut Footprint, why: impl Display) {
@@ -152,7 +158,7 @@ fn prints_content(verb: &str, args: &Args<'_>) -> bool {
     let is_summary =
         |summaries: &str, neutral: &str| args.has(summaries) && args.has_only(&format!("{summaries} {neutral}"));
     match verb {
-        "log" => args.has("c p u U cc patch patch-with-raw patch-with-stat unified"),
+        "log" => !args.has_only(LOG_OPTIONS),
         "diff" | "show" => !is_summary(
             "s stat numstat shortstat name-only name-status no-patch quiet",
             "w z cached color diff-filter exit-code format no-color no-index oneline pretty staged",
@@ -169,16 +175,23 @@ fn prints_content(verb: &str, args: &Args<'_>) -> bool {
 fn printed_files(verb: &str, args: &Args<'_>, found: &mut Footprint) -> Flow {
     // The value of `-O` is parsed as further options, which may consume the pattern.
     let patterns = usize::from(verb == "grep" && !args.has("e f O"));
-    let paths = args.operands.get(patterns..).filter(|_| prints_content(verb, args)).unwrap_or_default();
+    let prints_content = prints_content(verb, args);
 
     let mut flow = Flow { has_files: true, ..Flow::default() };
-    for path in paths.iter().filter_map(|word| word.text.rsplit(':').next()) {
-        // The pathspecs `:!PATH`, `:^PATH` and `:(exclude)PATH` leave a file out.
-        if !path.starts_with(['!', '^', '(']) {
-            flow.mark(&reads_if_secret(path, found));
-        }
+    for path in args.operands.iter().skip(patterns).filter_map(|word| included_path(&word.text)) {
+        plain::add_selected(path, prints_content, &mut flow, found);
     }
     flow
+}
+
+/// Returns the path in `REVISION:PATH` or in a pathspec, unless the pathspec excludes it. See gitglossary(7).
+fn included_path(operand: &str) -> Option<&str> {
+    if let Some((magic, path)) = operand.strip_prefix(":(").and_then(|rest| rest.split_once(')')) {
+        return magic.split(',').all(|word| word != "exclude").then_some(path);
+    }
+    let is_excluded =
+        operand.strip_prefix(':').is_some_and(|rest| rest.trim_start_matches('/').starts_with(['!', '^']));
+    operand.rsplit(':').next().filter(|_| !is_excluded)
 }
 
 /// Reports a push to an external URL that the action itself specifies, either directly or by

@@ -15,6 +15,9 @@ pub(super) fn content(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     pass(call, &args.operands, found)
 }
 
+/// Options of a search that take a value.
+pub(super) const SEARCH_VALUE_OPTIONS: &str =
+    "e f m A B C g t T d regexp file include exclude exclude-dir glob iglob max-depth";
 /// Options with which a search prints file names, counts or nothing instead of lines.
 const NAME_OPTIONS: &str = "c l q count files files-with-matches quiet silent";
 /// Options that are known to have no effect on whether a search prints lines.
@@ -32,8 +35,7 @@ pub(super) fn prints_no_lines(program: &str, args: &Args<'_>) -> bool {
 /// Analyses a program like `grep`. It differs from [`content`] in that the first operand is a
 /// pattern.
 pub(super) fn search(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    let value_options = "e f m A B C g t T d regexp file include exclude exclude-dir glob iglob";
-    let args = Args::new(call.words, value_options);
+    let args = Args::new(call.words, SEARCH_VALUE_OPTIONS);
     let has_pattern = args.has("e f regexp file");
     let files = if has_pattern { &args.operands[..] } else { args.operands.get(1..).unwrap_or_default() };
     if args.has("r R recursive") || matches!(call.name, "rg" | "ag" | "ack") {
@@ -45,13 +47,7 @@ pub(super) fn search(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let mut flow = pass(call, files, found);
     let prints_lines = !prints_no_lines(call.name, &args);
     for filter in args.all("g glob iglob include").filter(|filter| !filter.value.starts_with('!')) {
-        let file = filter.value.trim_end_matches('*');
-        if prints_lines {
-            flow.mark(&reads_if_secret(file, found));
-        } else if found.locate(&Word::literal(file)).is_secret() && flow.text.is_none() {
-            // A later program, such as `xargs cat`, may read the listed files.
-            flow.text = Some(format!("{}\n{file}", flow.text_or_unknown()));
-        }
+        add_selected(filter.value, prints_lines, &mut flow, found);
     }
     if flow.names_things
         && !args.has("v")
@@ -61,6 +57,18 @@ pub(super) fn search(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     }
     flow.names_things |= args.has("l files-with-matches");
     flow
+}
+
+/// Adds a file that `glob` selects to a program's output, if the file is secret. The program prints either the
+/// file's content or only its name.
+pub(super) fn add_selected(glob: &str, prints_content: bool, output: &mut Flow, found: &mut Footprint) {
+    let file = glob.trim_end_matches('*');
+    if prints_content {
+        output.mark(&reads_if_secret(file, found));
+    } else if found.locate(&Word::literal(file)).is_secret() && output.text.is_none() {
+        // A later program, such as `xargs cat`, may read the listed files.
+        output.text = Some(format!("{}\n{file}", output.text_or_unknown()));
+    }
 }
 
 /// Returns the file names that remain after filtering `names` by `pattern`.

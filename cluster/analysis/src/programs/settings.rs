@@ -66,7 +66,7 @@ pub(super) fn filtered(call: &Invocation<'_>, output: Flow) -> Flow {
 /// Returns two flags for a `grep` command: whether its output is free of secrets, and whether it
 /// prints lines unchanged.
 fn search(call: &Invocation<'_>) -> (bool, bool) {
-    let args = Args::new(call.words, "e f m A B C g t T d");
+    let args = Args::new(call.words, plain::SEARCH_VALUE_OPTIONS);
     let pattern = args.operands.first().map_or("", |word| &word.text);
     let is_plain = !args.has("e f v z A B C regexp file invert-match context after-context before-context passthru");
     let is_cut = args.has("o only-matching replace") || call.name == "rg" && args.has("r");
