@@ -194,6 +194,8 @@ fn an_unknown_program_may_run_the_command_in_its_arguments() {
         "vault-env -c prod.toml -- /bin/rm -rf /",
         r#"nix develop -c python3 -c 'import os; os.system("rm -rf /")'"#,
         "nodemon --exec 'rm -rf /'",
+        "nodemon --exec='rm -rf /'",
+        "nodemon --exec 'make-docs&&A=1 rm -rf /'",
         "till -c python3 -- rm -rf /",
     ];
     let harmless = [
@@ -222,6 +224,8 @@ fn javascript_tools_run_the_programs_of_installed_packages() {
         "yarn workspace console exec rm -rf /",
         "pnpm --filter docker rimraf /",
         "yarn workspaces foreach --all exec rm -rf /",
+        "pnpm recursive exec rm -rf /",
+        "bun exec 'rm -rf /'",
         "bun run --silent rimraf /",
         "node node_modules/.bin/rimraf /",
     ];

@@ -38,14 +38,16 @@ const COMMAND_MARKERS: &str = "-- -c --command --exec --run";
 /// returns the flags of its output.
 ///
 /// There are too many wrappers to list. To avoid false positives, the command must follow one of the
-/// [`COMMAND_MARKERS`] and start with a known program. After `--exec`, it may also be a quoted command line.
+/// [`COMMAND_MARKERS`] and start with a known program. The value of `--exec` may also be a command line that
+/// contains a known program.
 pub(super) fn unknown(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let mut output = Flow::default();
-    for (at, pair) in call.words.windows(2).enumerate().filter(|(_, pair)| is_in(&pair[0].text, COMMAND_MARKERS)) {
-        let [marker, command] = [&pair[0].text, &pair[1].text];
-        if marker == "--exec" && command.split_once(' ').is_some_and(|(program, _)| is_known(program)) {
-            output.mark(&call.interprets(command, "sh", found));
-        } else if is_known(command) {
+    for (at, pair) in call.words.windows(2).enumerate() {
+        let [previous, word] = [&pair[0].text, &pair[1].text];
+        let exec = if previous == "--exec" { Some(word.as_str()) } else { word.strip_prefix("--exec=") };
+        if let Some(line) = exec.filter(|text| is_command_line(text)) {
+            output.mark(&call.interprets(line, "sh", found));
+        } else if is_in(previous, COMMAND_MARKERS) && is_known(word) {
             output.mark(&call.runs(&call.words[at + 1..], call.input, found));
         }
         if !found.check_fuel() {
@@ -53,6 +55,12 @@ pub(super) fn unknown(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         }
     }
     output
+}
+
+/// Returns `true` if `text` has several words, one of which is a known program.
+fn is_command_line(text: &str) -> bool {
+    let is_separator = |sign: char| sign.is_whitespace() || ";&|(`".contains(sign);
+    text.contains(is_separator) && text.split(is_separator).any(is_known)
 }
 
 fn is_known(program: &str) -> bool {
@@ -116,10 +124,11 @@ fn merge(output: &mut Option<Flow>, other: Flow) {
 fn starts_package(call: &Invocation<'_>, words: &[Word], found: &mut Footprint) -> Flow {
     let words = without_assignments(words, found);
     let specifier = first_text(words);
-    // `yarn exec` and `pnpm exec -c` pass their arguments to a shell.
+    // `yarn exec`, `bun exec` and `pnpm exec -c` pass their arguments to a shell.
     let leading = &call.words[..call.words.len() - words.len()];
     let is_shell_line = match call.name {
         "yarn" => specifier.contains(|sign: char| sign.is_whitespace() || ";&|$`".contains(sign)),
+        "bun" => leading.iter().any(|word| word.text == "exec"),
         "pnpm" => leading.iter().any(|word| is_in(&word.text, "-c --shell-mode")),
         _ => false,
     };
@@ -245,7 +254,7 @@ pub(super) fn runner(call: &Invocation<'_>, runs: &str, found: &mut Footprint) -
             let uvx = Invocation { name: "uvx", ..*call };
             package_command(&uvx, &rest[1..], "p w from with python index", found);
         }
-        if let Some(inner) = in_workspace(rest).filter(|_| call.name == "yarn") {
+        if let Some(inner) = in_workspace(call.name, rest) {
             merge(&mut output, call.runs(&[&call.words[..1], inner].concat(), call.input, found));
             may_be_implicit = false;
         } else if is_in(first_text(rest), runs) {
@@ -269,12 +278,13 @@ pub(super) fn runner(call: &Invocation<'_>, runs: &str, found: &mut Footprint) -
     output.unwrap_or_default()
 }
 
-/// Returns the arguments with which `yarn` calls itself in other workspaces, as in `yarn workspace NAME ARGUMENTS`.
-fn in_workspace(words: &[Word]) -> Option<&[Word]> {
+/// Returns the arguments with which a program calls itself in other workspaces, as in `yarn workspace NAME ARGUMENTS`.
+fn in_workspace<'w>(program: &str, words: &'w [Word]) -> Option<&'w [Word]> {
     let (_, rest) = Args::leading(words, "");
-    match (first_text(words), first_text(rest)) {
-        ("workspace", _) | ("workspaces", "foreach") => rest.get(1..),
-        ("workspaces", _) => Some(rest),
+    match (program, first_text(words), first_text(rest)) {
+        ("yarn", "workspace", _) | ("yarn", "workspaces", "foreach") => rest.get(1..),
+        ("yarn", "workspaces", _) => Some(rest),
+        ("pnpm", "recursive" | "multi" | "m", _) => words.get(1..),
         _ => None,
     }
 }
