@@ -133,7 +133,9 @@ async fn request_until_answered(addresses: &[String], request: &JoinRequest) -> 
 
         let summary = format!("cannot join the cluster yet ({})", reasons.join("; "));
         if clock.now() >= deadline {
-            anyhow::bail!("{summary}; check that join.address is the UDP peer port of a running node");
+            anyhow::bail!(
+                "{summary}; if no node responded, check that join.address is the UDP peer port of a running node"
+            );
         }
         if reasons != reported {
             remark(&format!("warning: {summary}; retrying"));
