@@ -236,6 +236,19 @@ fn the_installer_says_when_a_hook_stops_or_starts_enforcing() {
 }
 
 #[test]
+fn hook_test_reports_that_an_observing_hook_lets_a_forbidden_command_run() {
+    let cluster = Cluster::start().expect("a cluster");
+    let user = User::new();
+    user.succeed(&format!("hook install claude-code --observe --endpoint {}", cluster.http(1)));
+    let test = "hook test claude-code --command rm\t-rf\t/";
+
+    let report = user.succeed(test);
+
+    assert!(report.contains(": runs, because") && report.contains("Without --observe: does not run"), "{report}");
+    assert_eq!(user.succeed(&format!("{test} -o json")).trim(), "{}");
+}
+
+#[test]
 fn the_installer_warns_when_the_hooks_move_to_another_tenant() {
     let user = User::new();
     let install = |tenant: &str| {

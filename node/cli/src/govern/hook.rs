@@ -168,5 +168,10 @@ async fn test(TestArgs { hook, command }: TestArgs, format: Format) -> anyhow::R
     let answer = hook.try_command(&command, Mode::DryRun).await;
     let answer =
         answer.map_err(|why| stop(Exit::Failed, format!("no decision was made ({why}). {}", hook.remedy())))?;
-    format.line(&answer, &format!("{command}: {}", coder::describe_answer(&answer)))
+    let outcome = coder::describe_answer(&answer);
+    if hook.options.observe {
+        let text = format!("{command}: runs, because the hook only records calls.\nWithout --observe: {outcome}");
+        return format.line(&serde_json::json!({}), &text);
+    }
+    format.line(&answer, &format!("{command}: {outcome}"))
 }
