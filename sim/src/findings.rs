@@ -284,14 +284,20 @@ async fn unfinished(fleet: &Fleet) -> Vec<String> {
     let Some((_, reader)) = running.first().filter(|_| running.len() == fleet.nodes().len()) else { return Vec::new() };
     let mut left = Vec::new();
     for _ in 0..ERASURE_TIMEOUT_S {
-        let views = reader.execute(ListErasures {}).await.unwrap_or_default();
-        left = views.into_iter().filter(|view| view.state != "erased").collect();
+        left = match reader.execute(ListErasures {}).await {
+            Ok(views) => views
+                .iter()
+                .filter(|view| view.state != "erased")
+                .map(|view| {
+                    format!("erasure {} is still in state {}, waiting for {:?}", view.id, view.state, view.awaiting)
+                })
+                .collect(),
+            Err(problem) => vec![format!("the erasures cannot be listed: {}", problem.detail)],
+        };
         if left.is_empty() {
             break;
         }
         fleet.clock().sleep(Duration::from_secs(1)).await;
     }
-    left.iter()
-        .map(|view| format!("erasure {} is still in state {}, waiting for {:?}", view.id, view.state, view.awaiting))
-        .collect()
+    left
 }

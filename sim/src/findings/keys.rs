@@ -25,8 +25,14 @@ pub async fn gather(fleet: &Fleet) -> Keys {
     };
     let mut unfinished = Vec::new();
     for _ in 0..TIMEOUT_S {
-        let keys = reader.execute(GetVerifierKeys {}).await.unwrap_or_default();
-        unfinished = left(&keys);
+        unfinished = vec!["no node can list the signing keys".to_owned()];
+        // A node with a new disk has no keys if the control group has lost its quorum.
+        for (_, node) in &running {
+            if let Ok(keys) = node.execute(GetVerifierKeys {}).await {
+                unfinished = left(&keys);
+                break;
+            }
+        }
         if unfinished.is_empty() {
             break;
         }
