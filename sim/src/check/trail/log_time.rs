@@ -12,9 +12,7 @@ const AHEAD_NS_MAX: u64 = 600_000_000;
 
 /// Finds leaves with impossible timestamps or terms.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
-    // A cluster that is still rebalancing can keep appending for minutes after the plan has ended.
-    let end_ms = findings.gathered_ms.max(findings.plan.length_ms + 120_000);
-    let end_ns = EPOCH_NS + end_ms * 1_000_000 + AHEAD_NS_MAX;
+    let end_ns = EPOCH_NS + findings.gathered_ms * 1_000_000 + AHEAD_NS_MAX;
     findings.longest().into_values().flat_map(|log| in_log(log, end_ns)).collect()
 }
 
