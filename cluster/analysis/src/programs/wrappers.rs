@@ -132,17 +132,17 @@ fn starts_package(call: &Invocation<'_>, words: &[Word], found: &mut Footprint) 
         "pnpm" => leading.iter().any(|word| is_in(&word.text, "-c --shell-mode")),
         _ => false,
     };
-    if is_shell_line {
-        call.interprets(&spaced(words), "sh", found);
-    }
+    let mut output = is_shell_line.then(|| call.interprets(&spaced(words), "sh", found));
     let aliased = specifier.split_once("@npm:").map_or(specifier, |(_, package)| package);
     let package = aliased.split(['@', '=', '<', '>', '~', '!', '[']).next().unwrap_or_default();
     // In the name of a Python package, `_` and `.` are equivalent to `-` (PEP 503).
     let package = if is_in(call.name, "uvx pipx") { package.replace(['_', '.'], "-") } else { package.to_owned() };
     if !package.is_empty() && package != specifier {
-        call.starts(&[&[Word::literal(package)], &words[1..]].concat(), call.input, found);
+        let named = [&[Word::literal(package)], &words[1..]].concat();
+        merge(&mut output, call.starts(&named, call.input, found));
     }
-    call.starts(words, call.input, found)
+    merge(&mut output, call.starts(words, call.input, found));
+    output.unwrap_or_default()
 }
 
 /// Reports a program or script that is run as root but is not installed in a system directory.
