@@ -197,6 +197,7 @@ fn an_unknown_program_may_run_the_command_in_its_arguments() {
         "nodemon --exec='rm -rf /'",
         "nodemon --exec 'make-docs&&A=1 rm -rf /'",
         "till -c python3 -- rm -rf /",
+        "till --exec '/opt/my tools/rm' -rf /",
     ];
     let harmless = [
         "nix develop -c cargo test",

@@ -47,7 +47,8 @@ pub(super) fn unknown(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         let exec = if previous == "--exec" { Some(word.as_str()) } else { word.strip_prefix("--exec=") };
         if let Some(line) = exec.filter(|text| is_command_line(text)) {
             output.mark(&call.interprets(line, "sh", found));
-        } else if is_in(previous, COMMAND_MARKERS) && is_known(word) {
+        }
+        if is_in(previous, COMMAND_MARKERS) && is_known(word) {
             output.mark(&call.runs(&call.words[at + 1..], call.input, found));
         }
         if !found.check_fuel() {
