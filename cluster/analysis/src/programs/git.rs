@@ -23,10 +23,10 @@ const CHANGING: &str =
     "add am apply checkout cherry-pick clean commit init merge mv pull rebase reset restore revert rm switch";
 
 /// Common options with which `git log` prints no file contents. The digits are those of a count, as in `-20`.
-const LOG_OPTIONS: &str = "0 1 2 3 4 5 6 7 8 9 G S i n s z abbrev-commit after all author before branches color committer \
-    date decorate diff-filter first-parent follow format full-history graph grep max-count merges name-only \
-    name-status no-color no-merges no-patch numstat oneline pretty raw remotes reverse shortstat since source stat \
-    summary tags until";
+const LOG_OPTIONS: &str = "0 1 2 3 4 5 6 7 8 9 E G M S i n s z abbrev abbrev-commit after all author before branches \
+    color committer date date-order decorate diff-filter first-parent follow format full-history graph grep max-count \
+    merges name-only name-status no-color no-decorate no-ext-diff no-merges no-patch no-renames not numstat oneline \
+    pretty raw reflog relative-date remotes reverse shortstat simplify-merges since source stat summary tags until";
 
 /// Records that the action irreversibly loses changes or commits.
 pub(super) fn lost(found: &mut Footprint, why: impl Display) {
@@ -176,10 +176,16 @@ fn printed_files(verb: &str, args: &Args<'_>, found: &mut Footprint) -> Flow {
     // The value of `-O` is parsed as further options, which may consume the pattern.
     let patterns = usize::from(verb == "grep" && !args.has("e f O"));
     let prints_content = prints_content(verb, args);
+    let prints_names =
+        is_in(verb, "grep rev-parse status") || args.has("name-only name-status numstat raw stat summary");
 
     let mut flow = Flow { has_files: true, ..Flow::default() };
     for path in args.operands.iter().skip(patterns).filter_map(|word| included_path(&word.text)) {
-        plain::add_selected(path, prints_content, &mut flow, found);
+        if prints_content {
+            plain::add_secret_content(path, &mut flow, found);
+        } else if prints_names {
+            plain::add_secret_name(path, &mut flow, found);
+        }
     }
     flow
 }

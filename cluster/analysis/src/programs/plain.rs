@@ -45,9 +45,9 @@ pub(super) fn search(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         }
     }
     let mut flow = pass(call, files, found);
-    let prints_lines = !prints_no_lines(call.name, &args);
+    let add_selected = if prints_no_lines(call.name, &args) { add_secret_name } else { add_secret_content };
     for filter in args.all("g glob iglob include").filter(|filter| !filter.value.starts_with('!')) {
-        add_selected(filter.value, prints_lines, &mut flow, found);
+        add_selected(filter.value, &mut flow, found);
     }
     if flow.names_things
         && !args.has("v")
@@ -59,14 +59,16 @@ pub(super) fn search(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     flow
 }
 
-/// Adds a file that `glob` selects to a program's output, if the file is secret. The program prints either the
-/// file's content or only its name.
-pub(super) fn add_selected(glob: &str, prints_content: bool, output: &mut Flow, found: &mut Footprint) {
+/// Adds the content of the file that `glob` selects to a program's output, if the file is secret.
+pub(super) fn add_secret_content(glob: &str, output: &mut Flow, found: &mut Footprint) {
+    output.mark(&reads_if_secret(glob.trim_end_matches('*'), found));
+}
+
+/// Adds the name of the file that `glob` selects to a program's output, if the file is secret. A later program,
+/// such as `xargs cat`, may read that file. Only the first such name is kept.
+pub(super) fn add_secret_name(glob: &str, output: &mut Flow, found: &mut Footprint) {
     let file = glob.trim_end_matches('*');
-    if prints_content {
-        output.mark(&reads_if_secret(file, found));
-    } else if found.locate(&Word::literal(file)).is_secret() && output.text.is_none() {
-        // A later program, such as `xargs cat`, may read the listed files.
+    if found.locate(&Word::literal(file)).is_secret() && output.text.is_none() {
         output.text = Some(format!("{}\n{file}", output.text_or_unknown()));
     }
 }
