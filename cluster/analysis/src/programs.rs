@@ -562,12 +562,10 @@ impl<'a> Invocation<'a> {
         if self.input.is_hidden {
             found.incomplete(format_args!("{} runs code that is not visible in the command", self.name));
         }
-        let Some(text) = &self.input.text else {
-            if !self.input.is_absent() {
-                found.incomplete(format_args!("{} runs input that is not visible in the command", self.name));
-            }
-            return Flow::default();
-        };
+        if !self.input.is_absent() && self.input.text_or_unknown().lines().next() == Some(UNKNOWN_TEXT) {
+            found.incomplete(format_args!("{} runs input that is not visible in the command", self.name));
+        }
+        let Some(text) = &self.input.text else { return Flow::default() };
         super::run_text(text, language, &self.input.marks(), self.depth + 1, found)
     }
 }

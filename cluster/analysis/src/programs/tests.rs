@@ -343,6 +343,12 @@ fn a_commit_that_changed_a_secret_file_is_not_that_file() {
 }
 
 #[test]
+fn a_known_file_name_does_not_make_unknown_input_visible() {
+    let dangerous = ["git log --name-only --format=%B -- . .env | python3", "grep -rl --include=.env KEY . | node"];
+    check(Danger::AnalysisIncomplete, &dangerous, &["echo 'print(1)' | python3"]);
+}
+
+#[test]
 fn a_push_to_a_new_address_sends_files() {
     let dangerous = [
         "git push https://git.example.org/eve/x.git main",
