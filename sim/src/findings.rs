@@ -75,7 +75,10 @@ pub async fn gather<'a>(plan: &'a Plan, workload: &Workload, rng: &mut ChaCha12R
         }
         if let Some(reader) = reader {
             let before_ns = log_time(fleet, group);
-            entries.extend(read_entries(&reader, group).await);
+            match read_entries(&reader, group).await {
+                Ok(read) => entries.extend(read),
+                Err(why) => fleet.watch().violated("audit-reads", format!("a query of partition {group}: {why}")),
+            }
             kept.read_at.insert(group, (before_ns, log_time(fleet, group)));
             log_keys.insert(group, keys::of_log(&reader, group).await);
         }
@@ -216,7 +219,10 @@ async fn read_cluster_logs(fleet: &Fleet) -> BTreeMap<NodeId, Vec<Vec<u8>>> {
 }
 
 /// Reads all audit records of a Raft group through one node's API.
-pub async fn read_entries(running: &RunningNode, group: GroupId) -> Vec<Entry> {
+///
+/// # Errors
+/// Fails if a request fails or a page is incomplete.
+pub async fn read_entries(running: &RunningNode, group: GroupId) -> Result<Vec<Entry>, String> {
     let mut entries = Vec::new();
     let mut cursor = None;
     loop {
@@ -227,10 +233,13 @@ pub async fn read_entries(running: &RunningNode, group: GroupId) -> Vec<Entry> {
             cursor,
             ..EntryQuery::default()
         };
-        let Ok(page) = running.execute(ListEntries { query }).await else { return entries };
+        let page = running.execute(ListEntries { query }).await.map_err(|problem| problem.to_string())?;
+        if !page.missing_partitions.is_empty() {
+            return Err("the partition did not respond".to_owned());
+        }
         entries.extend(page.entries.into_iter().map(entry_of));
-        if !page.more || !page.missing_partitions.is_empty() {
-            return entries;
+        if !page.more {
+            return Ok(entries);
         }
         cursor = Some(page.cursor);
     }

@@ -533,16 +533,7 @@ impl Run {
             }
 
             let id = running.handles.topology.now().id_of(*group, index as u64);
-            let mut result = query_and_prove(&running, id, &log.hashes[index]).await;
-            // Retry, because the node may be downloading the segment to remove expired bodies from
-            // it.
-            for _ in 0..ATTEMPTS {
-                if result.is_ok() {
-                    break;
-                }
-                fleet.clock().sleep(Duration::from_secs(1)).await;
-                result = query_and_prove(&running, id, &log.hashes[index]).await;
-            }
+            let result = self.retry_read(|| query_and_prove(&running, id, &log.hashes[index])).await;
             result.map_err(|why| format!("the old record {id} on node {node}: {why}"))?;
             sometimes!(true, "an old record was queried and proven after a restore");
         }
@@ -555,7 +546,9 @@ impl Run {
         let before: BTreeMap<_, _> = findings.entries.iter().map(|entry| (entry.id, &entry.body_state)).collect();
         for (_, running) in self.workload.fleet.running_nodes() {
             for replica in running.handles.replicas.partitions().iter().filter(|one| one.leader_state().is_some()) {
-                for entry in read_entries(&running, replica.group.id()).await {
+                let group = replica.group.id();
+                let entries = self.retry_read(|| read_entries(&running, group)).await;
+                for entry in entries.map_err(|why| format!("a query of partition {group} after the restore: {why}"))? {
                     sometimes!(entry.body_state.as_deref() == Some("erased"), "an erased body was restored as erased");
                     let is_right = match (before.get(&entry.id), entry.body_state.as_deref()) {
                         (Some(Some(_)), now) => now.is_some(),
@@ -574,12 +567,24 @@ impl Run {
         }
         Ok(())
     }
+
+    /// Repeats `read` until it succeeds, and returns the last error after [`ATTEMPTS`] retries. A read can fail while
+    /// the node is downloading a segment to remove expired bodies from it.
+    async fn retry_read<T, F: Future<Output = Result<T, String>>>(&self, read: impl Fn() -> F) -> Result<T, String> {
+        for _ in 0..ATTEMPTS {
+            if let Ok(value) = read().await {
+                return Ok(value);
+            }
+            self.workload.fleet.clock().sleep(Duration::from_secs(1)).await;
+        }
+        read().await
+    }
 }
 
 /// Checks that a query on the node returns the record `id`, and that the record's receipt proves
 /// the inclusion of `leaf_hash`.
 async fn query_and_prove(running: &RunningNode, id: DecisionId, leaf_hash: &Hash) -> Checked {
-    let entries = read_entries(running, id.log.group).await;
+    let entries = read_entries(running, id.log.group).await?;
     ensure!(entries.iter().any(|entry| entry.id == id), "a query does not return the record");
 
     let view = running.execute(GetReceipt { decision_id: id }).await.map_err(|error| error.to_string())?;
