@@ -20,7 +20,8 @@ const TIMEOUT_S: usize = 60;
 /// all disks. Returns an empty result if a node is down.
 pub async fn gather(fleet: &Fleet) -> Keys {
     let running = fleet.running_nodes();
-    let Some((_, reader)) = running.first().filter(|_| running.len() == fleet.nodes().len()) else {
+    let Some(mut reader) = running.first().map(|(_, node)| node).filter(|_| running.len() == fleet.nodes().len())
+    else {
         return Keys::default();
     };
     let mut unfinished = Vec::new();
@@ -30,6 +31,7 @@ pub async fn gather(fleet: &Fleet) -> Keys {
         for (_, node) in &running {
             if let Ok(keys) = node.execute(GetVerifierKeys {}).await {
                 unfinished = left(&keys);
+                reader = node;
                 break;
             }
         }
