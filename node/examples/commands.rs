@@ -17,8 +17,8 @@ const COMMON_FROM: usize = 10;
 /// The stable commands, which include their subcommands (see `docs/reference/compatibility.md`).
 #[rustfmt::skip]
 const STABLE: &[&str] = &[
-    "status", "hook install", "hook uninstall", "guard", "submit", "policy", "limit", "approval", "agent", "hold",
-    "channel", "tenant", "apply", "audit verify", "audit prove", "audit key", "audit erase", "audit erasures",
+    "status", "hook install", "hook uninstall", "hook run", "guard", "submit", "policy", "limit", "approval", "agent",
+    "hold", "channel", "tenant", "apply", "audit verify", "audit prove", "audit key", "audit erase", "audit erasures",
     "audit legal-hold", "audit query", "audit tail", "audit export", "init", "node", "key", "auth", "backup", "config",
 ];
 
