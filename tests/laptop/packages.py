@@ -103,10 +103,12 @@ def failed_installations_change_nothing(box: Container) -> None:
     box.write(user, "old/ldd", "#!/bin/sh\necho 'ldd (GNU libc) 2.17'")
     box.write(user, "musl/ldd", "#!/bin/sh\necho 'musl libc'")
     box.succeed(user, "chmod +x riscv/* old/* musl/*")
+    box.succeed(user, "mkdir no-sha256sum && ln -s /usr/bin/* no-sha256sum && rm no-sha256sum/sha256sum")
 
     before = box.succeed(user, "sha256sum .local/bin/*")
     for variables, message in [
         ("NETHICAL_DOWNLOAD_URL=file://$PWD/corrupt", "checksum mismatch"),
+        ("NETHICAL_DOWNLOAD_URL=file://$PWD/corrupt PATH=$PWD/no-sha256sum", "checksum mismatch"),
         ("NETHICAL_DOWNLOAD_URL=file://$PWD/truncated", "checksum mismatch"),
         ("NETHICAL_DOWNLOAD_URL=file://$PWD/empty", "failed to download"),
         (f"{DOWNLOAD} PATH=$PWD/riscv:$PATH", "isn't a download for your platform"),
