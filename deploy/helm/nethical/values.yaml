@@ -75,8 +75,8 @@ storage:
   # Storage class. If empty, the Kubernetes cluster's default class is used.
   className: ""
 
-# Memory usage grows with load. See "Performance" in docs/operations/administration.md. There is no
-# CPU limit, because CPU throttling would delay Raft heartbeats.
+# These defaults suit light loads. For 1,000 actions per second or more, see docs/operations/capacity.md.
+# There is no CPU limit, because CPU throttling would delay Raft heartbeats.
 resources:
   requests: { cpu: 500m, memory: 1Gi }
   limits: { memory: 2Gi }
