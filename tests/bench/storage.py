@@ -2,7 +2,7 @@
 
 At each size, the script waits until the old segments are cold, and prints one line of JSON. It has the times for a
 restart, a query and a proof, and the memory and disk usage. The script needs Linux, wrk and about
-40 GB of disk space for 100 million records. It stops early if the disk would fill up.
+42 GB of disk space for 100 million records. It stops early if the disk would fill up.
 
 The restarts are graceful, the page cache is not dropped, and the object store is a local directory.
 
@@ -26,10 +26,12 @@ AGENTS = 10_000
 BATCH = 250
 #: The disk space per record in the cold tier, and for the records that have not reached it yet, in bytes.
 RECORD_BYTES = 340
-RESERVE_BYTES = 6 * 10**9
+RESERVE_BYTES = 8 * 10**9
+#: The load pauses while this many segments wait for the cold tier. Each takes up to 80 MB, including its backup.
+BACKLOG_MAX = 60
 #: The time limit for moving all segments to the cold tier after the load has ended, in seconds.
 TIERING_S = 1_800
-SAMPLES = 40
+SAMPLES = 15
 RESTARTS = 3
 PAGES_MAX = 20
 
@@ -46,6 +48,24 @@ def logs(client):
     return {partition["id"]: partition["leaves"] for partition in partitions if partition["id"] != 1}
 
 
+def segments_by_tier(cluster):
+    """Returns the number of closed segments in each tier."""
+    tiers = json.loads(cluster.cli("audit", "storage", "-o", "json"))["tiers"]
+    return {tier["tier"]: tier["segments"] for tier in tiers}
+
+
+def wait_for_tiers(cluster, client, rng, backlog_max):
+    """Returns the segments in each tier once at most `backlog_max` closed segments are not cold."""
+    deadline = time.monotonic() + TIERING_S
+    while (segments := segments_by_tier(cluster))["hot"] + segments["warm"] > backlog_max:
+        if time.monotonic() > deadline:
+            sys.exit(f"the segments did not become cold: {segments}")
+        # A partition measures the age of its segments by the time of its newest record.
+        client.request("POST", "/v1/decisions:batch", {"actions": [action(rng) for _ in range(20)]})
+        time.sleep(5)
+    return segments
+
+
 def fill(cluster, client, records, rng):
     """Sends batches until the logs have `records` records. Returns the rate and the highest memory usage."""
     bodies = cluster.path / "bodies"
@@ -59,27 +79,13 @@ def fill(cluster, client, records, rng):
     while (stored := sum(logs(client).values())) < records:
         if shutil.disk_usage(cluster.path).free < RESERVE_BYTES / 4:
             sys.exit(f"the disk is nearly full after {stored} records")
+        wait_for_tiers(cluster, client, rng, BACKLOG_MAX)
         command = ["wrk", "-t1", "-c8", "-d5s", "--timeout=30s", "-s", ROOT / "tests/bench/wrk.lua"]
         output = subprocess.check_output([*command, f"{cluster.url(1)}/v1/decisions:batch", "--", bodies], text=True)
         if "failed=0 " not in output:
             sys.exit(f"requests failed after {stored} records:\n{output}")
     _, peak_mib = resident_mib(cluster.pid(1))
     return {"records": stored, "per_s": round((stored - before) / (time.monotonic() - begun)), "peak_mib": peak_mib}
-
-
-def wait_until_cold(cluster, client, rng):
-    """Returns the segments in each tier once all closed segments are cold."""
-    deadline = time.monotonic() + TIERING_S
-    while True:
-        # A partition measures the age of its segments by the time of its newest record.
-        client.request("POST", "/v1/decisions:batch", {"actions": [action(rng) for _ in range(20)]})
-        tiers = json.loads(cluster.cli("audit", "storage", "-o", "json"))["tiers"]
-        segments = {tier["tier"]: tier["segments"] for tier in tiers}
-        if segments["hot"] + segments["warm"] == 0:
-            return segments
-        if time.monotonic() > deadline:
-            sys.exit(f"the segments did not become cold: {segments}")
-        time.sleep(5)
 
 
 def read_first_record(client, path):
@@ -143,7 +149,7 @@ def main():
             with cluster.started(*options), Client(1, cluster.token()) as client:
                 cluster.cli("tenant", "put", TENANT)
                 result = fill(cluster, client, size, rng)
-                result["segments"] = wait_until_cold(cluster, client, rng)
+                result["segments"] = wait_for_tiers(cluster, client, rng, 0)
 
             restarts = []
             for restart in range(RESTARTS):
