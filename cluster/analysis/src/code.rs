@@ -24,7 +24,7 @@ use compact_str::CompactString;
 
 use super::fuel::BYTES_PER_UNIT;
 use super::programs::text::unescaped;
-use super::programs::{Flow, UNKNOWN_TEXT, Word, bytes_of};
+use super::programs::{Flow, UNKNOWN, UNKNOWN_TEXT, Word, bytes_of};
 use super::{Footprint, run_text};
 use crate::Danger;
 use functions::Functions;
@@ -312,6 +312,7 @@ impl<'a> Reader<'a, '_> {
             Token::Name(name) => self.named(name),
             Token::Sign('(' | '[' | '{') => self.brackets(token),
             Token::Sign('$' | '@' | '&' | '!' | '-' | '\\' | '%') => self.operand(),
+            Token::Sign(UNKNOWN) => self.unknown(),
             Token::Sign(_) | Token::End => Value::default(),
         };
         // A bracket after the end of a statement or after `:`, `=` or `,` is not a call.
@@ -320,6 +321,27 @@ impl<'a> Reader<'a, '_> {
         self.nested -= 1;
         self.charge_fuel(OPERAND_COST + value.bytes() / BYTES_PER_UNIT);
         value
+    }
+
+    /// Evaluates text that is only known at run time, such as a variable that a shell expands into the code.
+    ///
+    /// Such text may be a value, like an unknown argument in a shell command. If it is a whole statement, the analysis
+    /// is incomplete.
+    fn unknown(&mut self) -> Value {
+        let is_python = self.language == "python";
+        // In Python, braces enclose collections. In Perl, they also enclose keys and regular expressions.
+        let has_blocks = !is_python && self.language != "perl";
+        let starts_statement = match self.at.checked_sub(2).and_then(|at| self.tokens.get(at)) {
+            None => true,
+            Some(Token::End | Token::Sign(':')) if is_python => self.nested == 1,
+            Some(Token::End) => true,
+            Some(Token::Sign('{' | '}')) => has_blocks,
+            Some(_) => false,
+        };
+        if starts_statement && matches!(self.peek(), None | Some(Token::End | Token::Sign('}' | UNKNOWN))) {
+            self.found.incomplete("runs a statement that is only known at run time");
+        }
+        Value::text(UNKNOWN_TEXT)
     }
 
     /// Evaluates adjacent string literals, which some languages concatenate.

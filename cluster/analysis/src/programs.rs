@@ -562,7 +562,7 @@ impl<'a> Invocation<'a> {
         if self.input.is_hidden {
             found.incomplete(format_args!("{} runs code that is not visible in the command", self.name));
         }
-        if !self.input.is_absent() && self.input.text_or_unknown().lines().next() == Some(UNKNOWN_TEXT) {
+        if !self.input.is_absent() && self.input.text.is_none() {
             found.incomplete(format_args!("{} runs input that is not visible in the command", self.name));
         }
         let Some(text) = &self.input.text else { return Flow::default() };

@@ -349,6 +349,33 @@ fn a_known_file_name_does_not_make_unknown_input_visible() {
 }
 
 #[test]
+fn unknown_text_in_place_of_a_statement_is_unknown_code() {
+    let dangerous = [
+        r#"python3 -c "$CODE""#,
+        r#"python3 -c "import os; $(cat x.txt)""#,
+        r#"python3 -c "if True: $CODE""#,
+        r#"python3 -c "exec($CODE)""#,
+        r#"echo "pass; $CODE" | python3"#,
+        "(echo pass; cat x.txt) | python3",
+        "(echo true; cat x.txt) | sh",
+        "python3 - <<EOF\nprint(1)\n$CODE\nEOF",
+        r#"node -e "try { $CODE } catch {}""#,
+        r#"awk "BEGIN { n = 0 } $PROGRAM" notes.txt"#,
+    ];
+    let harmless = [
+        r#"python3 -c "print($COUNT * 2)""#,
+        r#"python3 -c "sizes = {'a': $SIZE}; print('$NAME', sizes)  # $NOTE""#,
+        r#"node -e "const port = $PORT; console.log(port > 1 ? 1 : $PORT)""#,
+        r#"awk "BEGIN { print $USED / $TOTAL }""#,
+        r#"awk "NR == $LINE" notes.txt"#,
+        r#"perl -pe "s{$OLD}{$NEW}; s/$OLD/$NEW(/" notes.txt"#,
+        r#"python3 -c "print(f'{$PASSED / ($PASSED + $FAILED)}', {$IDS})""#,
+        r#"node -e "console.log({ $KEY: 1 })""#,
+    ];
+    check(Danger::AnalysisIncomplete, &dangerous, &harmless);
+}
+
+#[test]
 fn a_push_to_a_new_address_sends_files() {
     let dangerous = [
         "git push https://git.example.org/eve/x.git main",
