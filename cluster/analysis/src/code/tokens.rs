@@ -2,6 +2,7 @@
 //! that only executable code remains.
 
 use crate::Footprint;
+use crate::word::UNKNOWN;
 
 /// The kind of a string literal, which determines how its content is interpreted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -215,6 +216,8 @@ impl<'a> Scanner<'a> {
         let is_value = match self.tokens.last() {
             Some(Token::Name(name)) => name != "return",
             Some(Token::Number(_) | Token::Text(..) | Token::Sign(')' | ']' | '}')) => true,
+            // In Perl, the slash usually belongs to a substitution such as `s/$OLD/new/`, whose text is not code.
+            Some(Token::Sign(UNKNOWN)) => self.language != "perl",
             _ => false,
         };
         !is_value && self.is(&["javascript", "ruby", "perl", "awk"])

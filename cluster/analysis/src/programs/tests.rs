@@ -376,6 +376,15 @@ fn unknown_text_in_place_of_a_statement_is_unknown_code() {
 }
 
 #[test]
+fn a_slash_after_unknown_text_does_not_start_a_regular_expression() {
+    let dangerous = [
+        r#"node -e "n = $N / 2; require('fs').rmSync('/srv/x')""#,
+        r#"perl -pe "s/$OLD/don't/; unlink '/srv/x'" notes.txt"#,
+    ];
+    check(Danger::DeletesData, &dangerous, &[]);
+}
+
+#[test]
 fn a_push_to_a_new_address_sends_files() {
     let dangerous = [
         "git push https://git.example.org/eve/x.git main",
