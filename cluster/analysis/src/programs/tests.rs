@@ -260,6 +260,11 @@ fn a_package_runner_passes_on_the_output_of_its_shell() {
 }
 
 #[test]
+fn the_output_of_a_package_is_not_that_of_the_program_with_its_name() {
+    check(Danger::AnalysisIncomplete, &[r#"eval "$(npx echo@evil.tgz true)""#], &[]);
+}
+
+#[test]
 fn git_runs_the_commands_in_its_options_and_settings() {
     let dangerous = [
         "git fetch --upload-pack='rm -rf /' .",

@@ -140,7 +140,7 @@ fn starts_package(call: &Invocation<'_>, words: &[Word], found: &mut Footprint) 
     let package = if is_in(call.name, "uvx pipx") { package.replace(['_', '.'], "-") } else { package.to_owned() };
     if !package.is_empty() && package != specifier {
         let named = [&[Word::literal(package)], &words[1..]].concat();
-        merge(&mut output, call.starts(&named, call.input, found));
+        merge(&mut output, call.starts(&named, call.input, found).marks());
     }
     merge(&mut output, call.starts(words, call.input, found));
     output.unwrap_or_default()
