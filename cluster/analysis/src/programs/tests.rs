@@ -201,6 +201,7 @@ fn an_unknown_program_may_run_the_command_in_its_arguments() {
     ];
     let harmless = [
         "nix develop -c cargo test",
+        "nodemon --exec 'go test ./pkg/crontab' -e go",
         r#"till -c "$CONFIG" -- "$@""#,
         r#"chat -c "find the bug, it's in the parser""#,
         r#"vitest --run "find user's name""#,

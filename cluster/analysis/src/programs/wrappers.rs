@@ -45,10 +45,14 @@ pub(super) fn unknown(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     for (at, pair) in call.words.windows(2).enumerate() {
         let [previous, word] = [&pair[0].text, &pair[1].text];
         let exec = if previous == "--exec" { Some(word.as_str()) } else { word.strip_prefix("--exec=") };
-        if let Some(line) = exec.filter(|text| is_command_line(text)) {
+        let line = exec.filter(|text| is_command_line(text));
+        if let Some(line) = line {
             output.mark(&call.interprets(line, "sh", found));
         }
-        if is_in(previous, COMMAND_MARKERS) && is_known(word) {
+        // What looks like a command line can also be a program's path that contains a space.
+        let may_be_program =
+            line.is_none_or(|line| line.split(' ').next().is_some_and(|first| first.contains(['/', '\\'])));
+        if may_be_program && is_in(previous, COMMAND_MARKERS) && is_known(word) {
             output.mark(&call.runs(&call.words[at + 1..], call.input, found));
         }
         if !found.check_fuel() {
