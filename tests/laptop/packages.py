@@ -118,6 +118,8 @@ def failed_installations_change_nothing(box: Container) -> None:
         result = box.run(user, f"{variables} {INSTALLER}")
         assert result.code != 0 and message in result.text, f"{variables}: {result}"
         assert box.succeed(user, "sha256sum .local/bin/*") == before, variables
+    # Otherwise, a broken fallback to shasum would pass for a rejected download.
+    box.succeed(user, f"{DOWNLOAD} PATH=$PWD/no-sha256sum {INSTALLER}")
     print("ok  failed installations change nothing", flush=True)
 
 
