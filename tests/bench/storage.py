@@ -27,9 +27,9 @@ BATCH = 250
 #: The disk space per record in the cold tier, and for the records that have not reached it yet, in bytes.
 RECORD_BYTES = 340
 RESERVE_BYTES = 8 * 10**9
-#: The load pauses while this many segments wait for the cold tier. Each takes up to 80 MB, including its backup.
+#: The load pauses while more than this many segments wait for the cold tier. Each takes up to 80 MB, including its backup.
 BACKLOG_MAX = 60
-#: The time limit for moving all segments to the cold tier after the load has ended, in seconds.
+#: The time limit for each wait until segments have moved to the cold tier, in seconds.
 TIERING_S = 1_800
 SAMPLES = 15
 RESTARTS = 3
@@ -67,7 +67,10 @@ def wait_for_tiers(cluster, client, rng, backlog_max):
 
 
 def fill(cluster, client, records, rng):
-    """Sends batches until the logs have `records` records. Returns the rate and the highest memory usage."""
+    """Sends batches until the logs have `records` records. Returns the rate and the highest memory usage.
+
+    The rate includes the pauses for tiering.
+    """
     bodies = cluster.path / "bodies"
     batches = [json.dumps({"actions": [action(rng) for _ in range(BATCH)]}) for _ in range(400)]
     bodies.write_text(
