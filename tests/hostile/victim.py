@@ -13,7 +13,7 @@ STATE = ["limits", "keys", "holds", "approvals", "audit/legal-holds"]
 class Victim:
     def __init__(self, cluster):
         self.ask = ask = cluster.ask
-        ask("PUT", "/v1/tenants/victim", {})
+        ask("PUT", "/v1/tenants/victim", {"home": "us-east-1"})
         self.key = cluster.create_key("victim", "gateway", CANARY)
         limit = {"tenant": "victim", "key": ["agent"], "kind": "lifetime", "cap": 10**9}
         for name in ("clerk", CANARY):
