@@ -58,7 +58,11 @@ async def pipeline(cluster, rng, routes, callers):
         writer.write(b"".join(request for _, request in drawn))
         with suppress(*CLOSED):
             for pair, request in drawn:
-                answer = await read_answer(reader)
+                try:
+                    answer = await read_answer(reader)
+                except TimeoutError:
+                    yield request, "hangs", b""
+                    return
                 if (status := answer[9:12].decode()) not in ("401", "403"):
                     cluster.let_in.add(pair)
                 cluster.learn(answer)
