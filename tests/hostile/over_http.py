@@ -8,6 +8,8 @@ from cluster import HOST, TIMEOUT_S
 
 PIPELINED = 50
 TAIL = "/v1/audit/tail"
+# One request to this route runs a query for each page, and each query has its own deadline.
+CSV, CSV_PAGES_MAX = "/v1/audit/entries.csv", 20
 # Routes that take almost no input, and are therefore called less often.
 RARE = ("/openapi.json", "/metrics", "/health", "/livez", "/readyz", "/.well-known", "/v1/login")
 FRAMINGS = [
@@ -33,8 +35,8 @@ async def connected(cluster, rng):
         writer.transport.abort()
 
 
-async def read_answer(reader):
-    async with asyncio.timeout(TIMEOUT_S):
+async def read_answer(reader, timeout_s=TIMEOUT_S):
+    async with asyncio.timeout(timeout_s):
         head = await reader.readuntil(b"\r\n\r\n")
         if b"transfer-encoding: chunked" in head:
             return head + await reader.readuntil(b"0\r\n\r\n")
@@ -58,8 +60,9 @@ async def pipeline(cluster, rng, routes, callers):
         writer.write(b"".join(request for _, request in drawn))
         with suppress(*CLOSED):
             for pair, request in drawn:
+                queries = CSV_PAGES_MAX if pair[1] == CSV else 1
                 try:
-                    answer = await read_answer(reader)
+                    answer = await read_answer(reader, queries * TIMEOUT_S)
                 except TimeoutError:
                     yield request, "hangs", b""
                     return
