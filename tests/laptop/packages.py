@@ -104,6 +104,9 @@ def failed_installations_change_nothing(box: Container) -> None:
     box.write(user, "musl/ldd", "#!/bin/sh\necho 'musl libc'")
     box.succeed(user, "chmod +x riscv/* old/* musl/*")
     box.succeed(user, "mkdir no-sha256sum && ln -s /usr/bin/* no-sha256sum && rm no-sha256sum/sha256sum")
+    # The container does not have the real shasum.
+    box.write(user, "no-sha256sum/shasum", '#!/bin/sh\n[ "$1 $2" = "-a 256" ] && shift 2 && /usr/bin/sha256sum "$@"')
+    box.succeed(user, "chmod +x no-sha256sum/shasum")
 
     before = box.succeed(user, "sha256sum .local/bin/*")
     for variables, message in [
