@@ -13,13 +13,13 @@
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, anyhow};
+use nethical_protocol::sha256::Sha256;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PublicKeyData as _,
 };
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
-use sha2::{Digest, Sha256};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use nethical_audit::keys::Keyring;

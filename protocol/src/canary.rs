@@ -6,7 +6,7 @@
 //! recorded decisions. An agent keeps using the same bundle until the canary settings change. The
 //! algorithm must never change.
 
-use sha2::{Digest, Sha256};
+use crate::sha256::Sha256;
 
 use crate::ids::KeyedId;
 

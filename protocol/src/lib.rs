@@ -31,6 +31,7 @@ pub mod request;
 pub mod ring;
 pub mod schema;
 pub mod settings;
+pub mod sha256;
 pub mod size;
 pub mod slot;
 pub mod status;

@@ -1,7 +1,7 @@
 //! Assigns each agent to one of 4,096 hash slots, which determines the agent's partition. The hash
 //! function must never change, because partition state, keys and snapshots are organised by slot.
 
-use sha2::{Digest, Sha256};
+use crate::sha256::Sha256;
 
 use crate::control::Placement;
 use crate::ids::Slot;

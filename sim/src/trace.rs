@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nethical_protocol::sha256::Sha256;
 use parking_lot::Mutex;
 use serde_json::{Map, Number, Value};
-use sha2::{Digest, Sha256};
 
 use nethical_protocol::ids::NodeId;
 

@@ -2,7 +2,7 @@
 
 pub(super) mod memo;
 
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use nethical_protocol::action::Action;
 
@@ -64,7 +64,7 @@ fn key(action: &Action, context: &str, environment: &Environment) -> [u8; 32] {
         digest.update((part.len() as u64).to_le_bytes());
         digest.update(part);
     }
-    digest.finalize().into()
+    digest.finalize()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 //! evaluation is stale. An unknown agent is treated as having the entry [`AgentEntry::default`], so
 //! creating the entry for a new agent does not change the version.
 
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use nethical_protocol::decision::{AgentStatus, Verdict};
 use nethical_protocol::ids::{GroupId, KeyedId};

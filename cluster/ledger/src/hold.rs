@@ -14,7 +14,7 @@ use nethical_protocol::control::HoldFact;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::settings::quarantine::HoldEffect;
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 /// The tenant, cohort, tool, session and region that a hold applies to. [`KeyedId::NONE`] is a
 /// wildcard.

@@ -32,7 +32,7 @@
 //! a *lease*, which is a part of the limit that was granted to that partition. See [`lease`], and
 //! [`overdraft`] for shared limits in shadow and soft mode.
 
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use nethical_protocol::control::{KeyPart, LimitFact, LimitOwner, Overrun};
 use nethical_protocol::decision::LimitMode;

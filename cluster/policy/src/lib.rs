@@ -75,7 +75,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 use cedar_policy::{AuthorizationError, Authorizer, Effect, Entities, PolicyId, Request};
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use nethical_analysis::detect::Detectors;
 use nethical_analysis::names::{canonical, with_server};
@@ -113,7 +113,7 @@ const SCHEMA: &str = include_str!("schema.cedarschema");
 /// Returns the SHA-256 digest of a bundle's text, which identifies the bundle throughout the
 /// system.
 pub fn digest_of(text: &str) -> [u8; 32] {
-    Sha256::digest(text.as_bytes()).into()
+    Sha256::digest(text.as_bytes())
 }
 
 /// Returns the number of statements in a bundle's text. For a valid bundle, this is the number of

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cedar_policy::{Effect, Policy};
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use nethical_analysis::Danger;
 use nethical_protocol::decision::Verdict;

@@ -362,7 +362,7 @@ fn attributes_read_only_for_other_action_kinds_are_not_in_the_cache_key() {
 fn the_default_bundle_has_a_reason_for_every_rule() {
     let bundle = bundle(default_bundle_text());
     assert!(bundle.policy_count() >= 10);
-    let digest: [u8; 32] = Sha256::digest(default_bundle_text().as_bytes()).into();
+    let digest = Sha256::digest(default_bundle_text().as_bytes());
     assert_eq!(bundle.digest(), digest);
     for rule in &bundle.rules {
         assert!(!rule.reason.is_empty(), "{} gives no reason", rule.id);

@@ -5,7 +5,7 @@
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use nethical_env::Fault;
 
@@ -30,7 +30,7 @@ impl Checksum {
         encoder: impl FnOnce() -> Result<Vec<u8>, Fault> + Send + 'static,
         store: SnapshotStore,
     ) -> Self {
-        let hash = move || encoder().ok().map(|bytes| Sha256::digest(bytes).into());
+        let hash = move || encoder().ok().map(Sha256::digest);
         Self { index, digest: async move { store.in_pool(hash).await.ok()? }.boxed().shared() }
     }
 }

@@ -9,13 +9,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
+use nethical_protocol::sha256::Sha256;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::impls::ProgressResponder;
 use openraft::raft::{ReadPolicy, TransferLeaderRequest, VoteRequest, VoteResponse};
 use openraft::{ChangeMembers, Config, Instant, Raft};
 use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 

@@ -12,13 +12,13 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
 use futures::{FutureExt, Stream};
+use nethical_protocol::sha256::Sha256;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
     AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
 };
-use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 
 use nethical_env::{Clock, Lane, Transport};
@@ -166,7 +166,7 @@ impl Peer {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let body = snapshot.snapshot;
         let meta = SnapshotMetaV1::from(&snapshot.meta);
-        let digest: [u8; 32] = Sha256::digest(body.as_slice()).into();
+        let digest = Sha256::digest(body.as_slice());
         let mut offset = 0u64;
         loop {
             let chunk_bytes = if buggify!("snapshot.small-chunk") { 1_000 } else { SNAPSHOT_CHUNK_BYTES };

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nethical_protocol::sha256::Sha256;
 use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
 
 use nethical_audit::keys::{decrypt_secret, encrypt_secret};
 use nethical_protocol::control::caller::{Caller, DEVELOPER, forbidden};
@@ -46,7 +46,7 @@ pub async fn start(auth: &Auth, caller: &Caller) -> Result<String, Problem> {
     let encrypt = |token: &str| encrypt_secret(&token_key(&secret), 0, [0; 12], &id, token.as_bytes());
     let session = SessionV1 {
         encrypted_token: caller.token.as_ref().map(|token| encrypt(&token.text)).unwrap_or_default(),
-        digest: Sha256::digest(&secret).into(),
+        digest: Sha256::digest(&secret),
         credential: caller.credential.clone(),
         tenant: caller.tenant.clone().unwrap_or_default(),
         since_ns: auth.env.clock.wall_ns(),
@@ -128,7 +128,7 @@ pub(crate) fn check_recent_login(auth: &Auth, caller: &Caller) -> Result<(), Pro
 
 fn find(auth: &Auth, sessions: &Sessions, secret: &str) -> Option<Arc<SessionV1>> {
     let (id, _) = secret.split_once('_')?;
-    let digest: [u8; 32] = Sha256::digest(secret).into();
+    let digest = Sha256::digest(secret);
     sessions.get(id, auth.env.clock.wall_ns()).filter(|session| session.digest == digest).cloned()
 }
 
@@ -150,7 +150,7 @@ fn is_ending(auth: &Auth, id: &str) -> bool {
 
 /// Derives the key that encrypts a session's OIDC token. It differs from the stored digest.
 fn token_key(secret: &str) -> [u8; 32] {
-    Sha256::new().chain_update("nethical session token\n").chain_update(secret).finalize().into()
+    Sha256::new().chain_update("nethical session token\n").chain_update(secret).finalize()
 }
 
 fn ended() -> Problem {

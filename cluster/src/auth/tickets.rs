@@ -8,8 +8,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nethical_protocol::sha256::Sha256;
 use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
 
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::NodeId;
@@ -77,7 +77,7 @@ pub fn issue(auth: &Auth, credential: &str, secret: String) -> String {
     let mut random = [0; 16];
     auth.env.scope.fill(&mut random);
     let text = format!("{}-{}", auth.rules.options.node, hex::encode(random));
-    let digest = Sha256::digest(&text).into();
+    let digest = Sha256::digest(&text);
     let until = auth.env.clock.now() + TICKET_LIFETIME;
     auth.tickets.keep(Ticket { digest, credential: credential.to_owned(), secret, until });
     text
@@ -91,7 +91,7 @@ pub fn issue(auth: &Auth, credential: &str, secret: String) -> String {
 pub async fn redeem(auth: &Auth, ticket: &str) -> Result<String, Problem> {
     let void = || refused("the login link was used or has expired; run `nethical console` to get a new one");
     let node = ticket.split_once('-').and_then(|(node, _)| node.parse().ok()).map(NodeId).ok_or_else(void)?;
-    let request = RedeemRequestV1 { digest: Sha256::digest(ticket).into() };
+    let request = RedeemRequestV1 { digest: Sha256::digest(ticket) };
     let answer = auth.control.rpc.call_any(node, &request, REQUEST_TIMEOUT).await;
     answer
         .ok_or_else(|| {

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nethical_protocol::sha256::Sha256;
 use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
 use tokio::sync::{Notify, watch};
 
 use nethical_env::Clock;
@@ -140,7 +140,7 @@ impl Tokens {
         if text.len() > TOKEN_BYTES_MAX {
             return Err(refused(format!("the token exceeds the maximum length of {TOKEN_BYTES_MAX} bytes")));
         }
-        let digest: [u8; 32] = Sha256::digest(text).into();
+        let digest = Sha256::digest(text);
         if let Some(caller) = self.remembered(view, clock, &digest) {
             return Ok(caller);
         }

@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nethical_protocol::sha256::Sha256;
 use parking_lot::Mutex;
 use serde::Serialize;
-use sha2::{Digest, Sha256};
 
 use nethical_audit::keys::shared::SharedKeys;
 use nethical_audit_store::AuditStore;
@@ -514,7 +514,7 @@ fn carry_over(
     now_ns: u64,
 ) -> BackupResult<Option<Carried>> {
     let Some(point) = &control.point else { return Ok(None) };
-    let empty_body: [u8; 32] = Sha256::digest([]).into();
+    let empty_body = Sha256::digest([]);
     for (group, machine) in machines {
         let mut machine = machine.lock();
         if let Some(own) = newest.get(group) {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use nethical_audit::keys;
 use nethical_env::{Lane, TransportError, timeout};
@@ -151,11 +151,11 @@ async fn complete(
         }
         ChangeRulesV1::PutPolicy(text) => {
             let text = client.validator().validate(Owner::Cluster, &text).await?.into_text();
-            ControlCommandV1::PutPolicy { digest: Sha256::digest(&text).into(), text }
+            ControlCommandV1::PutPolicy { digest: Sha256::digest(&text), text }
         }
         ChangeRulesV1::StoreBundle(text) => {
             let text = client.validator().validate(Owner::Cluster, &text).await?.into_text();
-            ControlCommandV1::StoreBundle { digest: Sha256::digest(&text).into(), text }
+            ControlCommandV1::StoreBundle { digest: Sha256::digest(&text), text }
         }
         ChangeRulesV1::Erase(id, erasure) => {
             check_tenant_id(client, &erasure.tenant, id)?;

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nethical_protocol::sha256::Sha256;
 use rkyv::rancor::Error;
-use sha2::{Digest, Sha256};
 
 use nethical_audit::body;
 use nethical_env::timeout;
@@ -246,7 +246,7 @@ pub fn facts_after(view: &ControlView, from: ControlRevision) -> Option<CommandV
     let to_rev = facts.last().map_or(from, |fact| fact.revision);
     let changes = facts.iter().filter_map(|fact| view.change(fact.revision.0));
     let lines = changes.map(|change| format!("{}\n{}\n{}", change.revision, change.by, change.what));
-    let digests: Vec<[u8; 32]> = lines.map(|line| Sha256::digest(line).into()).collect();
+    let digests: Vec<[u8; 32]> = lines.map(Sha256::digest).collect();
     if digests.is_empty() || digests.len() as u64 != to_rev.0 - from.0 {
         return None;
     }
@@ -319,7 +319,7 @@ async fn activate_first_policy(client: &Arc<ControlClient>) {
             client,
             &control,
             "",
-            ControlCommandV1::FirstPolicy { digest: Sha256::digest(&text).into(), text },
+            ControlCommandV1::FirstPolicy { digest: Sha256::digest(&text), text },
         )
         .await;
     }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use nethical_ledger::command::HeaderV1;
 use nethical_ledger::correlate::Pattern;

@@ -9,8 +9,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use nethical_protocol::sha256::Sha256;
 use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
 
 use nethical_analysis::detect::Detectors;
 use nethical_env::block_in_place;
@@ -76,7 +76,7 @@ impl Prepared {
     /// # Errors
     /// Returns the errors of [`Bundle::compile`]. Errors are not cached.
     pub(super) fn bundle(&self, text: &str) -> Result<Arc<Bundle>, PolicyError> {
-        let digest: [u8; 32] = Sha256::digest(text.as_bytes()).into();
+        let digest = Sha256::digest(text.as_bytes());
         if let Some(held) = self.bundles.lock().iter().find(|held| held.digest() == digest) {
             return Ok(held.clone());
         }

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use nethical_protocol::control::caller::{Caller, Permission, Role, forbidden};
 use nethical_protocol::control::{
@@ -254,7 +254,7 @@ pub(super) fn counted_bytes(credential: &Credential) -> u64 {
 
 /// Returns the SHA-256 digest by which an API key is recognized.
 pub fn mark_of(key: &str) -> CredentialMatch {
-    CredentialMatch::Key(Sha256::digest(key.as_bytes()).into())
+    CredentialMatch::Key(Sha256::digest(key.as_bytes()))
 }
 
 /// Returns the caller identity that a credential authenticates.

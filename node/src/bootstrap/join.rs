@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use futures::FutureExt;
+use nethical_protocol::sha256::Sha256;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use nethical_audit::keys::Keyring;
 use nethical_cli::output::{Exit, remark, stop};
@@ -65,7 +65,7 @@ pub struct NewNode {
 }
 
 fn transfer_key(token: &str) -> [u8; 32] {
-    Sha256::new().chain_update("nethical join keyring\n").chain_update(token).finalize().into()
+    Sha256::new().chain_update("nethical join keyring\n").chain_update(token).finalize()
 }
 
 /// Asks the members at `addresses` (`host:port`) to admit the node `own`, whose id is ignored.

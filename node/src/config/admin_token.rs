@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use nethical_protocol::control::CredentialMatch;
 
@@ -44,7 +44,7 @@ pub fn hashed(setting: &str) -> String {
 }
 
 fn digest_bytes(setting: &str) -> [u8; 32] {
-    parse_digest(setting).unwrap_or_else(|| Sha256::digest(setting).into())
+    parse_digest(setting).unwrap_or_else(|| Sha256::digest(setting))
 }
 
 fn parse_digest(setting: &str) -> Option<[u8; 32]> {

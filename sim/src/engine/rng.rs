@@ -4,9 +4,9 @@
 //! Purposes are identified by name instead of by number, so adding a purpose never changes the
 //! random numbers of the others.
 
+use nethical_protocol::sha256::Sha256;
 use rand::SeedableRng;
 use rand_chacha::ChaCha12Rng;
-use sha2::{Digest, Sha256};
 
 /// Returns the random number generator for the given run seed and purpose.
 pub fn fork(seed: u64, purpose: &str) -> ChaCha12Rng {
@@ -15,7 +15,7 @@ pub fn fork(seed: u64, purpose: &str) -> ChaCha12Rng {
 
 /// Returns the seed of the generator that [`fork`] creates for the same arguments.
 pub fn seed_of(seed: u64, purpose: &str) -> [u8; 32] {
-    Sha256::new_with_prefix(seed.to_le_bytes()).chain_update(purpose).finalize().into()
+    Sha256::new_with_prefix(seed.to_le_bytes()).chain_update(purpose).finalize()
 }
 
 #[cfg(test)]

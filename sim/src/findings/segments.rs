@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use nethical_audit::body::{Reason, dropped, sealed_for, stored_hash};
 use nethical_audit::leaf::LeafV1;
@@ -67,11 +67,11 @@ async fn copy_of(
             let bytes = read_all(&fleet.disk(node), &name).await;
             // If the segment has moved to another tier in the meantime, there is no file to
             // compare.
-            bytes.ok().map(|bytes| Sha256::digest(&bytes).into())
+            bytes.ok().map(|bytes| Sha256::digest(&bytes))
         }
         false => None,
     };
-    Ok(Copy { records: records.finalize().into(), file })
+    Ok(Copy { records: records.finalize(), file })
 }
 
 /// Finds audit record bodies that were deleted although they must be retained. Also finds bodies in

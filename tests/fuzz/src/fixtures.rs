@@ -11,9 +11,7 @@ use nethical_audit_store::AuditStore;
 use nethical_cluster::backup::source::Source;
 use nethical_cluster::rules::ControlCommandV1;
 use nethical_fakes::MemoryDisk;
-use nethical_ledger::command::{
-    ActorKeys, ApplyControlV1, CommandV1, CostV1, DecideV1, EntryV1, HeaderV1, RequestKey,
-};
+use nethical_ledger::command::{ActorKeys, ApplyControlV1, CommandV1, CostV1, DecideV1, EntryV1, HeaderV1, RequestKey};
 use nethical_ledger::ledger::Ledger;
 use nethical_ledger::version::SUPPORTED;
 use nethical_protocol::action::ActionKind;

@@ -38,8 +38,8 @@
 //! random number chosen by its process, and a counter. If an action is evaluated again, its body is
 //! encrypted with a new command id.
 
+use nethical_protocol::sha256::Sha256;
 use ring::aead::{Aad, NONCE_LEN, Nonce};
-use sha2::{Digest, Sha256};
 
 use nethical_protocol::ids::KeyedId;
 
@@ -168,7 +168,7 @@ pub fn seal(
 /// Encodes a body that contains no personal data, without encrypting it. Returns the bytes to store
 /// and the commitment.
 pub fn plain(body: &[u8]) -> (Vec<u8>, [u8; 32]) {
-    ([&[FORM_PLAIN, pack::RAW], body].concat(), Sha256::digest(body).into())
+    ([&[FORM_PLAIN, pack::RAW], body].concat(), Sha256::digest(body))
 }
 
 /// Returns the ids of the keys that a stored body was encrypted with, or `None` if the body is
@@ -188,7 +188,7 @@ pub fn open_plain(stored: &[u8]) -> Result<(Vec<u8>, [u8; 32]), BodyError> {
         [] => Err(BodyError::Absent),
         [FORM_PLAIN, packed @ ..] => {
             let body = pack::unpack(packed)?;
-            let commitment = Sha256::digest(&body).into();
+            let commitment = Sha256::digest(&body);
             Ok((body, commitment))
         }
         _ => Err(BodyError::Malformed),
@@ -209,7 +209,7 @@ pub fn open(keys: &BodyKeys, stored: &[u8]) -> Result<(Vec<u8>, [u8; 32]), BodyE
 }
 
 fn encrypted_commitment(keys: &BodyKeys, command_id: &[u8; COMMAND_ID_BYTES], plaintext: &[u8]) -> [u8; 32] {
-    Sha256::new_with_prefix(keys.derive(SALT_PURPOSE, command_id)).chain_update(plaintext).finalize().into()
+    Sha256::new_with_prefix(keys.derive(SALT_PURPOSE, command_id)).chain_update(plaintext).finalize()
 }
 
 #[cfg(test)]

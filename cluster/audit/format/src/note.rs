@@ -10,8 +10,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use nethical_protocol::sha256::Sha256;
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
-use sha2::{Digest, Sha256};
 
 pub mod cosign;
 

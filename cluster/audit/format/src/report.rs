@@ -21,7 +21,7 @@
 //! checkpoint's second line is a number, and a manifest's second line is not. A manifest's first
 //! line contains spaces, and a checkpoint's first line (the name of its log) never does.
 
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use crate::note::{KeyKind, Note, NoteError, Signer, VerifierKey};
 

@@ -19,7 +19,7 @@
 //!
 //! FORMATS.md specifies the byte layout.
 
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use nethical_protocol::ids::LogId;
 use nethical_protocol::limits::{ENTRY_BYTES_MAX, LEAF_BYTES_MAX, SEGMENT_LEAVES_MAX, SEGMENT_RAW_BYTES_MAX};
@@ -213,7 +213,7 @@ impl SegmentMeta {
     /// from its first era.
     pub fn new(cluster: &str, log: LogId, first_index: u64) -> Self {
         let log = log.first_era();
-        Self { cluster_hash: Sha256::digest(cluster).into(), log, first_index, rules: SegmentRules::in_force() }
+        Self { cluster_hash: Sha256::digest(cluster), log, first_index, rules: SegmentRules::in_force() }
     }
 
     /// Returns the segment's file name. The index of the first leaf is zero-padded, so that file

@@ -5,7 +5,7 @@
 //! and includes it in snapshots. [`tiles::TileTree`] can also build proofs. Verification follows
 //! RFC 9162, sections 2.1.3.2 and 2.1.4.2.
 
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 pub mod batch;
 pub mod frontier;
@@ -21,7 +21,7 @@ pub type Hash = [u8; 32];
 
 /// Returns the hash of a leaf, SHA-256(0x00 ‖ leaf).
 pub fn leaf_hash(leaf: &[u8]) -> Hash {
-    Sha256::new_with_prefix([0]).chain_update(leaf).finalize().into()
+    Sha256::new_with_prefix([0]).chain_update(leaf).finalize()
 }
 
 /// Returns the hash of an interior node, SHA-256(0x01 ‖ left ‖ right).
@@ -29,12 +29,12 @@ pub fn node_hash(left: &Hash, right: &Hash) -> Hash {
     let mut bytes = [1; 65];
     bytes[1..33].copy_from_slice(left);
     bytes[33..].copy_from_slice(right);
-    Sha256::digest(bytes).into()
+    Sha256::digest(bytes)
 }
 
 /// Returns the root of the empty tree, which is the SHA-256 of the empty string.
 pub fn empty_root() -> Hash {
-    Sha256::digest([]).into()
+    Sha256::digest([])
 }
 
 /// Computes the root of the tree with these leaf hashes. This takes one hash operation per leaf, so

@@ -9,11 +9,11 @@
 //! The digest is computed from the ledger's tables instead of from a snapshot, so that it can
 //! detect state that a snapshot fails to preserve.
 
+use nethical_protocol::sha256::Sha256;
 use rkyv::api::high::HighSerializer;
 use rkyv::rancor::Error;
 use rkyv::ser::allocator::ArenaHandle;
 use rkyv::util::AlignedVec;
-use sha2::{Digest, Sha256};
 
 use nethical_protocol::ids::KeyedId;
 
@@ -52,7 +52,7 @@ impl Ledger {
         ] {
             whole.update(section);
         }
-        whole.finalize().into()
+        whole.finalize()
     }
 }
 
@@ -65,7 +65,7 @@ fn head(ledger: &Ledger) -> [u8; 32] {
         out.put(&(dedup.bounds.entries_max as u64, dedup.bounds.window_ms, dedup.low_water_ms));
     }
     out.put(&ledger.staged).put(&ledger.ownership).put(&ledger.deliveries.to_record());
-    out.0.finalize().into()
+    out.0.finalize()
 }
 
 /// Hashes one section: each item in turn, followed by the number of items.
@@ -77,7 +77,7 @@ fn section<T>(items: impl Iterator<Item = T>, write: impl Fn(&mut Encoder, T) ->
         count += 1;
     }
     out.put(&count);
-    out.0.finalize().into()
+    out.0.finalize()
 }
 
 /// Hashes a section that consists of key-value pairs.

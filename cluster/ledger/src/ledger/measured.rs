@@ -1,6 +1,6 @@
 //! Tests that measure the risk scores and memory usage of synthetic agents in a complete ledger.
 
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::control::{ControlFact, Placement, RevisedFact, TenantFact};

@@ -35,7 +35,7 @@
 //! Lowering a cap below the units already granted does not revoke any of them. The parent counts
 //! all granted units against the new cap.
 
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use nethical_protocol::ids::{KeyedId, LimitNumber, Slot};
 use nethical_protocol::limits::{LEASES_MAX, SLOTS};

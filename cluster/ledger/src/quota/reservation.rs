@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use nethical_protocol::ids::{KeyedId, LimitNumber, Slot};
 use nethical_protocol::limits::{RESERVATIONS_PER_AGENT_MAX, RESERVATIONS_PER_GROUP_MAX};
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use crate::agent::AgentKey;
 use crate::command::{BillingV1, CostV1, RequestKey};

@@ -12,8 +12,8 @@ use nethical_protocol::action::ActionKind;
 use nethical_protocol::control::{ControlFact, LimitFact, LimitKind, Placement, RevisedFact, TenantFact};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
 use nethical_protocol::settings::quarantine::HoldEffect;
+use nethical_protocol::sha256::Sha256;
 use nethical_protocol::slot::slot_of;
-use sha2::{Digest, Sha256};
 
 /// 2026-01-01T00:00:00Z, the start of a calendar day and hour.
 pub const START_NS: u64 = 1_767_225_600 * SECOND_NS;

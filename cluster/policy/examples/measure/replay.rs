@@ -1,7 +1,7 @@
 //! Replays actions through the detectors, the default policy and a ledger with one tenant.
 
 use anyhow::{Result, bail};
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use nethical_analysis::detect::Detectors;
 use nethical_ledger::command::{ActorKeys, ApplyControlV1, CommandV1, DecideV1, HeaderV1, RequestKey};

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
+use nethical_protocol::sha256::Sha256;
 use rkyv::rancor::Error;
-use sha2::{Digest, Sha256};
 
 use nethical_env::Disk;
 use nethical_protocol::ids::{GroupId, ReplicaId};

@@ -1,7 +1,7 @@
 //! Builds the audit leaf of a command from the command's outcome. A *leaf* is the permanent part of
 //! an audit record, which goes into the Merkle tree.
 
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use nethical_audit::leaf::codec::{DETECTIONS_MAX, QUOTA_MAX};
 use nethical_audit::leaf::{
@@ -79,7 +79,7 @@ pub fn lapsed(position: LeafPosition, what: &ExpiredKindV1) -> LeafV1 {
 /// Builds the first leaf of a new audit log.
 pub fn era_opened(log: LogId) -> LeafV1 {
     let event = LeafEvent::EraOpened { old_size: 0, old_root: [0; 32] };
-    let body_commitment = Sha256::digest([]).into();
+    let body_commitment = Sha256::digest([]);
     LeafV1 { group: log.group.0, era: log.era, leaf_index: 0, now_ns: 0, term: 0, body_commitment, event }
 }
 
@@ -88,7 +88,7 @@ pub fn era_opened(log: LogId) -> LeafV1 {
 fn plain_commitment(body: &[u8]) -> [u8; 32] {
     match nethical_audit::body::open_plain(body) {
         Ok((_, commitment)) => commitment,
-        Err(_) => Sha256::digest([]).into(),
+        Err(_) => Sha256::digest([]),
     }
 }
 

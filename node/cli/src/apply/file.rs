@@ -5,8 +5,8 @@
 
 use std::path::Path;
 
+use nethical_protocol::sha256::Sha256;
 use serde_json::{Map, Value, json};
-use sha2::{Digest, Sha256};
 
 use nethical_protocol::api::{ChannelRequest, Configuration};
 

@@ -6,15 +6,14 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use nethical_audit::body;
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::segment::search::{self, Dimension, IndexSection, SearchHead};
 use nethical_audit::segment::warm::{WARM_HEADER_BYTES, check_warm};
 use nethical_audit::segment::{
-    ScanEnd, SegmentFooter, SegmentScan, SegmentSeal, SegmentWriter, WarmFooter, WarmHeader, WarmWriter,
-    check_file,
+    ScanEnd, SegmentFooter, SegmentScan, SegmentSeal, SegmentWriter, WarmFooter, WarmHeader, WarmWriter, check_file,
 };
 use nethical_audit::tree::TILE_LEAVES;
 use nethical_cluster::rules::{ChangeV1, ControlEntryV1};
@@ -168,7 +167,8 @@ fn wal_samples() -> Vec<Vec<u8>> {
 }
 
 fn control_entry() -> Bytes {
-    ControlEntryV1::Change(ChangeV1 { now_ns: 1, by: "a".into(), change: fixtures::control_command() }).to_bytes(Default::default())
+    ControlEntryV1::Change(ChangeV1 { now_ns: 1, by: "a".into(), change: fixtures::control_command() })
+        .to_bytes(Default::default())
 }
 
 fn apply(group: GroupId, entry: &[u8]) -> bool {

@@ -10,7 +10,7 @@
 //!
 //! This module does not decide which bodies to drop.
 
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use super::{BodyKeyIds, Head};
 use crate::field::{Field, put};
@@ -85,7 +85,7 @@ pub fn drop_body(stored: &[u8], reason: Reason) -> Option<Vec<u8>> {
     }
 
     let (head, rest) = split(stored);
-    let rest_hash: Hash = Sha256::digest(rest).into();
+    let rest_hash = Sha256::digest(rest);
     let mut out = Vec::with_capacity(FIXED_BYTES + head.len());
     put!(&mut out, FORM_DROPPED, reason as u8, stored.len() as u32, rest_hash);
     out.extend_from_slice(head);
@@ -111,10 +111,10 @@ pub fn stored_hash(stored: &[u8]) -> Hash {
         Some(dropped) => (dropped.head, dropped.rest_hash),
         None => {
             let (head, rest) = split(stored);
-            (head, Sha256::digest(rest).into())
+            (head, Sha256::digest(rest))
         }
     };
-    Sha256::new_with_prefix(head).chain_update(rest_hash).finalize().into()
+    Sha256::new_with_prefix(head).chain_update(rest_hash).finalize()
 }
 
 #[cfg(test)]

@@ -92,8 +92,8 @@ pub(super) fn unpack(packed: &[u8]) -> Result<Vec<u8>, BodyError> {
 
 #[cfg(test)]
 mod tests {
+    use nethical_protocol::sha256::Sha256;
     use proptest::prelude::*;
-    use sha2::{Digest, Sha256};
 
     use super::*;
 

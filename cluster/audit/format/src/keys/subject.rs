@@ -8,8 +8,8 @@
 //!
 //! This module generates no random numbers and stores no keys.
 
+use nethical_protocol::sha256::Sha256;
 use ring::hkdf;
-use sha2::{Digest, Sha256};
 
 use super::{KEY_BYTES, NonceBytes, TAG_BYTES, encrypt_into, expand, open_copy};
 
@@ -64,7 +64,7 @@ pub fn unwrap_subject(ring_key: &[u8; KEY_BYTES], wrapped: &[u8; WRAPPED_SUBJECT
 /// subject's key from the root takes about 5 µs.
 pub fn descend(seed: [u8; KEY_BYTES], path_bits: impl Iterator<Item = bool>) -> [u8; KEY_BYTES] {
     path_bits.fold(seed, |secret, bit| {
-        Sha256::new_with_prefix(SEED_LABEL).chain_update([u8::from(bit)]).chain_update(secret).finalize().into()
+        Sha256::new_with_prefix(SEED_LABEL).chain_update([u8::from(bit)]).chain_update(secret).finalize()
     })
 }
 

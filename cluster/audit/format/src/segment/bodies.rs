@@ -7,7 +7,7 @@
 //! ([`mod@crate::body::dropped`]). All replicas therefore have the same body roots, even if they
 //! have dropped different bodies.
 
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use crate::body::stored_hash;
 use crate::tree::{Hash, TILE_LEAVES};
@@ -26,7 +26,7 @@ impl BodyRoots {
         self.open.update(stored_hash(stored));
         self.count += 1;
         if self.count.is_multiple_of(TILE_LEAVES) {
-            self.roots.push(self.open.finalize_reset().into());
+            self.roots.push(std::mem::take(&mut self.open).finalize());
         }
     }
 

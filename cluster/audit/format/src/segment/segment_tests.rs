@@ -103,7 +103,7 @@ fn a_closed_segment_provides_its_hashes_and_any_record_with_a_single_read() {
     assert_eq!(footer.tile_hashes, hashes.chunks_exact(256).map(tree::root_of).collect::<Vec<_>>());
     let footer_bytes = footer_bytes(file.last_chunk().expect("long enough")).expect("an end");
     let at = file.len() - footer_bytes;
-    assert_eq!(footer.content_digest, <[u8; 32]>::from(Sha256::digest(&file[..at])));
+    assert_eq!(footer.content_digest, Sha256::digest(&file[..at]));
     assert_eq!(SegmentFooter::decode_end(&file[at..]), Ok(footer.clone()));
     let index = SegmentIndex::from_footer(&footer, 512);
     for (tile, hashes) in (0..).zip(hashes.chunks_exact(256)) {

@@ -4,7 +4,7 @@
 //! The writer and the scanner process the same bytes in the same order, so the scanner expects
 //! exactly what the writer produces.
 
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use super::bodies::BodyRoots;
 use super::footer::{FrameStart, IndexLocation, SegmentFooter};
@@ -111,7 +111,7 @@ impl State {
     pub(super) fn ending(&self) -> (Vec<u8>, SegmentFooter) {
         let index = search::encode(&self.rows, self.meta.first_index, &self.frames);
         let footer = SegmentFooter {
-            content_digest: self.content.clone().chain_update(&index).finalize().into(),
+            content_digest: self.content.clone().chain_update(&index).finalize(),
             index: IndexLocation { offset: self.bytes, length: index.len() as u32, dictionary: DICTIONARY },
             frames: self.frames.clone(),
             leaf_hashes: self.leaf_hashes.clone(),

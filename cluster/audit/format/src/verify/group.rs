@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use nethical_protocol::ids::{GroupId, KeyedId, LogId};
 use nethical_protocol::limits::REQUEST_SKEW_MAX_MS;
@@ -48,7 +48,7 @@ impl<'a> GroupCheck<'a> {
         Self {
             verifier,
             log,
-            cluster_hash: Sha256::digest(verifier.cluster).into(),
+            cluster_hash: Sha256::digest(verifier.cluster),
             tree: Frontier::default(),
             roots: BTreeMap::new(),
             believed_size: 0,

@@ -46,7 +46,7 @@ impl Maker {
 }
 
 pub(super) fn id(name: u64) -> KeyedId {
-    use sha2::{Digest, Sha256};
+    use nethical_protocol::sha256::Sha256;
     let mut id = KeyedId::NONE;
     id.0.copy_from_slice(&Sha256::digest(name.to_le_bytes())[..16]);
     id

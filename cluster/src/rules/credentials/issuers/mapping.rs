@@ -1,8 +1,8 @@
 //! Maps the claims of a verified OIDC token to a caller identity. The mapping is defined by the
 //! issuer's *grants*, which are rules that give access to tokens with matching claims.
 
+use nethical_protocol::sha256::Sha256;
 use serde_json::{Map, Value};
-use sha2::{Digest, Sha256};
 
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::control::{Grant, IssuerSpec, claim_of};

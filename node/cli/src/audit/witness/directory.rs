@@ -9,8 +9,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use nethical_protocol::sha256::Sha256;
 use ring::rand::{SecureRandom, SystemRandom};
-use sha2::{Digest, Sha256};
 
 use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::note::cosign::Cosigner;

@@ -15,8 +15,8 @@
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
+use nethical_protocol::sha256::Sha256;
 use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
 
 use super::coder::CodingAgent;
 use crate::files::{read_text, read_text_if_exists, replace_durably};

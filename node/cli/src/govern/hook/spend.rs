@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use anyhow::Context;
 use itertools::Itertools;
+use nethical_protocol::sha256::Sha256;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 use nethical_protocol::hook::{MODEL_CALLS_MAX, ModelCall, UsageStatus};

@@ -11,11 +11,11 @@ use crate::leaf::{DecisionLeaf, HoldLeaf, LeafEvent, LeafV1};
 const FRAME: usize = 7;
 
 fn id(kind: u8, number: u16) -> KeyedId {
-    if number == 0 { KeyedId::NONE } else { KeyedId(sha2_of(&[kind, number as u8, (number >> 8) as u8])) }
+    if number == 0 { KeyedId::NONE } else { KeyedId(digest_prefix(&[kind, number as u8, (number >> 8) as u8])) }
 }
 
-fn sha2_of(bytes: &[u8]) -> [u8; 16] {
-    use sha2::{Digest, Sha256};
+fn digest_prefix(bytes: &[u8]) -> [u8; 16] {
+    use nethical_protocol::sha256::Sha256;
     *Sha256::digest(bytes).first_chunk().expect("32 bytes begin with 16")
 }
 

@@ -7,7 +7,7 @@
 //! check passes each placeholder to the caller, which must decide whether the drop was allowed. The
 //! check performs no I/O and repairs nothing.
 
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use super::footer::{Summary, WarmFooter, WarmSpan, WarmSums};
 use super::frame::{WarmFrame, WarmLeaves};

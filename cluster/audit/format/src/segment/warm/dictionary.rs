@@ -41,7 +41,7 @@ pub(super) fn named(digest: &Hash) -> Result<&'static DecoderDictionary<'static>
 
 #[cfg(test)]
 mod tests {
-    use sha2::{Digest, Sha256};
+    use nethical_protocol::sha256::Sha256;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 //! index, and hashes of the leaves and bodies of each tile (256 consecutive leaves). The footer is
 //! fully determined by the bytes before it. Readers must not trust it without verification.
 
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use super::{WarmError, WarmHeader};
 use crate::body::{DICTIONARY, Reason, dropped};
@@ -71,7 +71,7 @@ impl Summary {
         let footer = WarmFooter {
             leaves: self.rows.len() as u32,
             sums: self.sums,
-            content_digest: self.content.chain_update(&out).finalize().into(),
+            content_digest: self.content.chain_update(&out).finalize(),
             index: IndexLocation { offset, length: out.len() as u32, dictionary: DICTIONARY },
             frames,
             tile_hashes: seal.tile_hashes,

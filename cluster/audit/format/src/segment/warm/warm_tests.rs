@@ -1,7 +1,7 @@
 //! Tests of warm segments: round trips, dropping bodies, and detection of modified bytes.
 
+use nethical_protocol::sha256::Sha256;
 use proptest::prelude::*;
-use sha2::{Digest, Sha256};
 
 use nethical_protocol::ids::{GroupId, KeyedId, LogId};
 

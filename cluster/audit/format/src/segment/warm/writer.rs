@@ -1,7 +1,7 @@
 //! Writes warm segments. The writer takes the records of a closed segment and produces the bytes to
 //! append to the warm file.
 
-use sha2::{Digest, Sha256};
+use nethical_protocol::sha256::Sha256;
 
 use super::footer::{Summary, WarmFooter, WarmSpan};
 use super::frame::FrameBuilder;
