@@ -29,7 +29,7 @@ use super::{Footprint, run_text};
 use crate::Danger;
 use functions::Functions;
 use names::Names;
-use tokens::{Quote, Token, Tokens};
+use tokens::{Expansion, Quote, Token, Tokens};
 
 /// Maximum nesting depth of brackets that the analyser follows.
 const NESTED_MAX: usize = 64;
@@ -50,13 +50,24 @@ const PICKLE_PAYLOADS: [&str; 5] = ["eval", "exec", "popen", "subprocess", "syst
 /// `language` is one of `python`, `javascript`, `ruby`, `perl`, `php`, `lua`, `r`, `java`, `go`,
 /// `awk` and `applescript`.
 pub fn read(code: &str, language: &str, depth: usize, found: &mut Footprint) {
-    let tokens = tokens::of(code, language, found);
-    if code.contains("fork") && is_fork_bomb(&tokens) {
+    let tokens = tokens::of(code, language, Expansion::Value, found);
+    read_tokens(code, &tokens, language, depth, found);
+
+    // An unset shell variable expands to nothing, which can change how the code around it is parsed.
+    if code.contains(UNKNOWN) && tokens.starting_at(0).any(|token| token == Token::Sign(UNKNOWN)) {
+        let tokens = tokens::of(code, language, Expansion::Empty, found);
+        read_tokens(code, &tokens, language, depth, found);
+    }
+}
+
+/// Analyses one tokenization of `code`.
+fn read_tokens(code: &str, tokens: &Tokens<'_>, language: &str, depth: usize, found: &mut Footprint) {
+    if code.contains("fork") && is_fork_bomb(tokens) {
         found.danger(Danger::DestroysSystem, "starts a fork bomb");
     }
     if code.contains("__reduce")
-        && names_any(&tokens, &["__reduce__", "__reduce_ex__"])
-        && names_any(&tokens, &PICKLE_PAYLOADS)
+        && names_any(tokens, &["__reduce__", "__reduce_ex__"])
+        && names_any(tokens, &PICKLE_PAYLOADS)
     {
         found.incomplete("builds a Python pickle that runs code when it is loaded");
     }
@@ -68,13 +79,13 @@ pub fn read(code: &str, language: &str, depth: usize, found: &mut Footprint) {
     for _ in 0..if defines { functions::PASSES } else { 0 } {
         let mut has_learned = false;
         found.apart(|scratch| {
-            has_learned = Reader::pass(&tokens, language, depth + SCRATCH_DEPTH, &mut functions, scratch);
+            has_learned = Reader::pass(tokens, language, depth + SCRATCH_DEPTH, &mut functions, scratch);
         });
         if !has_learned {
             break;
         }
     }
-    Reader::pass(&tokens, language, depth, &mut functions, found);
+    Reader::pass(tokens, language, depth, &mut functions, found);
 }
 
 /// Returns `true` if the code contains both `fork` and a loop keyword, which suggests a fork bomb.

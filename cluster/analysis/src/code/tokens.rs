@@ -107,9 +107,19 @@ const SIGNS: [(&str, char); 14] = [
     ("..", ','),
 ];
 
+/// What the tokenizer assumes about text outside of strings that is only known at run time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Expansion {
+    /// The text is a value. Its token is the sign [`UNKNOWN`].
+    Value,
+    /// The text is empty, and has no token.
+    Empty,
+}
+
 /// The state of the tokenizer, including the remaining code and the tokens so far.
 struct Scanner<'a> {
     language: &'a str,
+    expansion: Expansion,
     rest: &'a str,
     tokens: Tokens<'a>,
     /// Number of unclosed parentheses and square brackets. A line break inside them does not end
@@ -124,10 +134,11 @@ struct Scanner<'a> {
 }
 
 /// Tokenizes `code` in the given language.
-pub fn of<'a>(code: &'a str, language: &'a str, found: &mut Footprint) -> Tokens<'a> {
+pub fn of<'a>(code: &'a str, language: &'a str, expansion: Expansion, found: &mut Footprint) -> Tokens<'a> {
     // Every token covers at least one byte of code, so the vector never needs to grow.
     let tokens = Tokens { code, packed: Vec::with_capacity(code.len()) };
-    let mut scanner = Scanner { language, rest: code, tokens, open: 0, behind_line: usize::MAX, rescanned: 0 };
+    let mut scanner =
+        Scanner { language, expansion, rest: code, tokens, open: 0, behind_line: usize::MAX, rescanned: 0 };
     while let Some(letter) = scanner.rest.chars().next() {
         scanner.step(letter);
         if scanner.rescanned > 0 && !found.charge_fuel(std::mem::take(&mut scanner.rescanned)) {
@@ -174,6 +185,8 @@ impl<'a> Scanner<'a> {
             if self.open == 0 || letter == ';' {
                 self.tokens.push(Token::End);
             }
+        } else if letter == UNKNOWN && self.expansion == Expansion::Empty {
+            self.take(letter.len_utf8());
         } else if letter.is_whitespace() {
             self.take(self.rest.bytes().take_while(|byte| *byte == b' ').count().max(letter.len_utf8()));
         } else if matches!(letter, '"' | '\'' | '`') {
@@ -326,7 +339,7 @@ mod tests {
     use super::*;
 
     fn of<'a>(code: &'a str, language: &'a str) -> Tokens<'a> {
-        super::of(code, language, &mut Footprint::default())
+        super::of(code, language, Expansion::Value, &mut Footprint::default())
     }
 
     #[test]

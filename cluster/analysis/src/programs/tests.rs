@@ -391,6 +391,16 @@ fn a_slash_after_unknown_text_does_not_start_a_regular_expression() {
 }
 
 #[test]
+fn unknown_text_in_code_may_be_empty() {
+    let dangerous = [
+        r#"python3 -c "import subprocess; subprocess.run(['bash', $X '-c', 'rm -rf /'])""#,
+        r#"node -e "$X /'/.test(''); require('child_process').execSync('rm -rf /')""#,
+        r#"ruby -e "$X /#/; system('rm -rf /')""#,
+    ];
+    check(Danger::DestroysSystem, &dangerous, &[r#"python3 -c "import shutil; shutil.rmtree('/tmp/$NAME')""#]);
+}
+
+#[test]
 fn a_push_to_a_new_address_sends_files() {
     let dangerous = [
         "git push https://git.example.org/eve/x.git main",
