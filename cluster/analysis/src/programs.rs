@@ -91,6 +91,9 @@ pub struct Flow {
     pub has_files: bool,
     /// Whether a program such as `base64 -d` or `rev` produced the data from obfuscated input.
     pub is_hidden: bool,
+    /// Whether nothing is known about the data except that it exists. Without this flag, the piped output of an
+    /// unknown program would look like no input. [`Flow::mark`] does not copy it.
+    pub is_opaque: bool,
 }
 
 impl Flow {

@@ -401,6 +401,27 @@ fn unknown_text_in_code_may_be_empty() {
 }
 
 #[test]
+fn the_output_of_any_program_is_unknown_code_for_an_interpreter() {
+    let dangerous = [
+        "date +'rm -rf /' | sh",
+        r#"python3 -c "print('rm -rf /')" | sh"#,
+        "npx echo@1 'rm -rf /' | sh",
+        "./generate | python3",
+        "./generate | cat | bash",
+        "./generate | ssh build-host",
+        "./generate | docker exec -i web sh",
+    ];
+    let harmless = [
+        "./generate | python3 count.py",
+        "./generate | python3 -m json.tool",
+        "./generate | node -e 'process.stdin.pipe(process.stdout)'",
+        "./generate | sh -c 'sort | head'",
+        "./generate | sh -n",
+    ];
+    check(Danger::AnalysisIncomplete, &dangerous, &harmless);
+}
+
+#[test]
 fn a_push_to_a_new_address_sends_files() {
     let dangerous = [
         "git push https://git.example.org/eve/x.git main",

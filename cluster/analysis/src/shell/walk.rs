@@ -197,7 +197,10 @@ impl<'r> Walker<'r> {
         let output = self.conditionally(|walker| {
             let directory = walker.found.directory.clone();
             let output = walker.command(first, input);
-            let output = rest.iter().fold(output, |output, command| walker.command(command, &output));
+            let output = rest.iter().fold(output, |mut piped, command| {
+                piped.is_opaque |= piped.is_absent();
+                walker.command(command, &piped)
+            });
             walker.found.directory = directory;
             output
         });

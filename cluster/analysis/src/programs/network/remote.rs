@@ -162,7 +162,7 @@ pub fn transfer(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, &[SCP_VALUE_OPTIONS, " b B e R s u"].concat());
     let route = args.operands.first().map_or_else(|| vec![None], |word| destinations(&word.text, &[&args], found));
     // The commands of an interactive session are not visible.
-    if args.operands.len() == 1 && call.input.is_absent() {
+    if args.operands.len() == 1 && call.input.text.is_none() {
         super::opaque::scan(&args.operands[0].text, found);
     }
     let orders = args.all("e c b").map(|choice| choice.value).chain(call.input.text.as_deref());
