@@ -1,7 +1,7 @@
 //! Dispatches a command to a function, an alias, a builtin or a program, and handles command names
 //! that are only known at run time.
 
-use super::super::super::programs::{Flow, UNKNOWN, Word, file_name};
+use super::super::super::programs::{Flow, UNKNOWN, UNKNOWN_TEXT, Word, file_name};
 use super::super::known;
 use super::super::scope::Kind;
 use super::{Walker, append, nothing};
@@ -101,6 +101,15 @@ impl Walker<'_> {
         };
         let script = file.and_then(|at| Some((at, self.written(&words[at].text, input)?)));
         let Some((at, script)) = script else { return (self.run)(words, input, self.depth, self.found) };
+
+        // Running a file with entirely unknown content is like running an existing file. As in `scripts::state`, shell
+        // scripts are the exception.
+        let is_unknown = script.text_or_unknown().lines().all(|line| line == UNKNOWN_TEXT);
+        let is_shell = at == 0 || name.ends_with("sh");
+        if is_unknown && !is_shell && !script.is_foreign && !script.is_hidden {
+            return (self.run)(words, input, self.depth, self.found);
+        }
+
         let words = if at == 0 {
             let first = script.text.as_deref().and_then(|text| text.strip_prefix("#!")?.lines().next());
             vec![Word::from(first.and_then(|line| line.rsplit(['/', ' ']).next()).unwrap_or("sh"))]
