@@ -422,6 +422,12 @@ fn the_output_of_any_program_is_unknown_code_for_an_interpreter() {
 }
 
 #[test]
+fn a_root_shell_runs_its_input() {
+    check(Danger::DestroysSystem, &["echo 'rm -rf /' | sudo -s"], &[]);
+    check(Danger::AnalysisIncomplete, &["./generate | sudo -i", "cat a.txt | doas -s", "sudo -i"], &[]);
+}
+
+#[test]
 fn a_generated_program_runs_like_any_other_file() {
     let harmless = [
         "git show HEAD:a.py > /tmp/old.py && python3 /tmp/old.py",

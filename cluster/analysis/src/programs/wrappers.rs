@@ -17,9 +17,11 @@ pub(super) fn wrapper(call: &Invocation<'_>, value_options: &str, operands: usiz
     let operands = operands + usize::from(call.name == "rtk" && is_in(first_text(rest), "err proxy test"));
     let rest = rest.get(operands..).unwrap_or_default();
     match without_assignments(rest, found) {
-        [] if matches!(call.name, "sudo" | "doas") && args.has("i s login shell") && call.input.is_absent() => {
-            super::opens_shell(call.name, found);
-            Flow::default()
+        [] if matches!(call.name, "sudo" | "doas") && args.has("i s login shell") => {
+            if call.input.is_absent() {
+                super::opens_shell(call.name, found);
+            }
+            call.interprets_stdin("sh", found)
         }
         [] => Flow::default(),
         words => {
