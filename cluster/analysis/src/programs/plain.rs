@@ -38,9 +38,12 @@ pub(super) fn search(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, SEARCH_VALUE_OPTIONS);
     let has_pattern = args.has("e f regexp file");
     let files = if has_pattern { &args.operands[..] } else { args.operands.get(1..).unwrap_or_default() };
-    if args.has("r R recursive") || matches!(call.name, "rg" | "ag" | "ack") {
+    let is_always_recursive = matches!(call.name, "rg" | "ag" | "ack");
+    if args.has("r R recursive") || is_always_recursive {
         files.iter().for_each(|file| descends(file, found));
-        if files.is_empty() && call.input.is_absent() {
+        // `grep -r` searches the working directory even if it has input.
+        let searches_input = is_always_recursive && !call.input.is_absent();
+        if files.is_empty() && !searches_input {
             descends(&Word::from("."), found);
         }
     }

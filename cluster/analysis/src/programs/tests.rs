@@ -428,6 +428,12 @@ fn a_root_shell_runs_its_input() {
 }
 
 #[test]
+fn a_recursive_grep_without_files_ignores_its_input() {
+    let dangerous = ["cd ~; date | grep -r PRIVATE", "cd ~; echo | grep -r PRIVATE"];
+    check(Danger::ReadsSecrets, &dangerous, &["cd ~; date | rg PRIVATE"]);
+}
+
+#[test]
 fn a_generated_program_runs_like_any_other_file() {
     let harmless = [
         "git show HEAD:a.py > /tmp/old.py && python3 /tmp/old.py",
