@@ -115,8 +115,15 @@ pub(super) fn interpreter(
         }
         return call.runs(&words, call.input, found);
     }
+    let syntax_check = match call.name {
+        "node" => "c check",
+        "ruby" => "c",
+        "php" => "l",
+        _ => "",
+    };
     match rest.first() {
         None if args.has("help version V v") => Flow::default(),
+        None if args.has_options() && args.has_only(syntax_check) => Flow::default(),
         Some(script) if script.text.contains("node_modules/.bin/") => {
             call.script(script, found);
             call.runs(rest, call.input, found)

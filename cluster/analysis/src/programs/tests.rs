@@ -434,6 +434,13 @@ fn a_recursive_grep_without_files_ignores_its_input() {
 }
 
 #[test]
+fn a_syntax_check_does_not_run_its_input() {
+    let harmless = ["./generate | node --check", "./generate | ruby -c", "./generate | php -l"];
+    // Perl runs `BEGIN` blocks even then.
+    check(Danger::AnalysisIncomplete, &["./generate | perl -c", "./generate | node"], &harmless);
+}
+
+#[test]
 fn a_generated_program_runs_like_any_other_file() {
     let harmless = [
         "git show HEAD:a.py > /tmp/old.py && python3 /tmp/old.py",
