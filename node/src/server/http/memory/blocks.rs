@@ -66,7 +66,7 @@ pub struct Counter {
 #[derive(Default)]
 struct State {
     grants: VecDeque<Grant>,
-    /// The number of hits in the last block.
+    /// The number of hits in the last block, up to [`BLOCK_MAX`]. A single request can need a larger block.
     size: u64,
     /// The number of hits that expired unused since the last block was granted.
     unused: u64,
@@ -155,7 +155,7 @@ impl Counter {
         state.grants.push_back(Grant { left: size - hits, until });
         let grants = std::mem::take(&mut state.grants);
         let until = Some(until);
-        *state = State { grants, size, until, limit, ..State::default() };
+        *state = State { grants, size: size.min(BLOCK_MAX), until, limit, ..State::default() };
         state.passing()
     }
 
@@ -257,6 +257,14 @@ mod tests {
         }
         assert!(asks < 200, "{asks}");
         assert_eq!(counter.take(u64::MAX, now), None, "more than a block is asked for");
+    }
+
+    #[test]
+    fn a_request_for_any_number_of_hits_does_not_enlarge_the_next_block() {
+        let counter = Counter::default();
+        let now = now();
+        assert!(counter.grant(u64::MAX, u64::MAX, None, now).passes);
+        assert_eq!(counter.next(1, now), BLOCK_MAX);
     }
 
     #[test]
