@@ -12,6 +12,8 @@ TAIL = "/v1/audit/tail"
 CSV, CSV_PAGES_MAX = "/v1/audit/entries.csv", 20
 # Routes that take almost no input, and are therefore called less often.
 RARE = ("/openapi.json", "/metrics", "/health", "/livez", "/readyz", "/.well-known", "/v1/login")
+# An export has the same parameters as a query, but takes up to 20 times as long.
+RARE += (CSV,)
 FRAMINGS = [
     b"Transfer-Encoding: chunked",
     b"Transfer-Encoding: chunked\r\n\r\nffffffffffffffff",
