@@ -32,7 +32,7 @@ use crate::disks::Disks;
 use crate::gaps::Restore;
 use crate::link::Link;
 use crate::names::Names;
-use crate::plan::{Location, Plan, StepKind};
+use crate::plan::{Location, Plan};
 use crate::relay::Relay;
 
 mod addresses;
@@ -321,11 +321,6 @@ impl Fleet {
         }
         if let Some(disks) = &self.disks {
             disks.apply(id, &mut command);
-        }
-        if self.plan.steps.iter().any(|step| step.kind == StepKind::Overload) {
-            // The run has other tenants, so the overloading tenant would otherwise be throttled to a
-            // fraction of the capacity.
-            command.args(["--set", "listener.overload_throttle_percent=100"]);
         }
         let member = self.member(id)?;
         command.args(["--die-with-parent", "--config"]).arg(&member.config);

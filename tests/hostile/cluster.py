@@ -37,7 +37,7 @@ class Cluster:
         self.peer_ports = [port + 110 + node for node in NODES]
         self.seats, self.let_in = asyncio.Queue(), set()
         settings = [f"admin_token={self.token}"]
-        settings += [] if is_defended else [f"proxies={HOST}", "overload_throttle_percent=100"]
+        settings += ["overload_throttle_percent=5"] if is_defended else [f"proxies={HOST}"]
         command = [binary, "dev", f"--data={directory}"]
         command += [f"--http-base={port}", f"--quic-base={port + 10}"]
         command += [f"--set=listener.{setting}" for setting in settings]

@@ -76,7 +76,8 @@ fn is_logged(cluster: &Cluster, fragment: &str, step: impl Fn()) -> bool {
 #[tokio::test]
 #[ignore = "slow: floods a cluster"]
 async fn slow_an_overloading_tenant_is_throttled_only_while_another_tenant_sends_requests() {
-    let cluster = Cluster::start_in_zones().expect("a cluster");
+    let options = ["--region=eu-west-1", "--partitions=12", "--set=listener.overload_throttle_percent=5"];
+    let cluster = Cluster::start_with(|_| options.map(String::from).to_vec()).expect("a cluster");
     let mut load = nethical();
     load.args(["load", "--rps", "0", "--batch", "16", "--in-flight", "16", "--duration", "70", "--protocol", "http"]);
     let mut flood = load.args(["--endpoint", &cluster.http(1)]).stdout(Stdio::null()).spawn().expect("it runs");
