@@ -1,13 +1,33 @@
-//! Helpers for reading and atomically replacing small files.
+//! Helpers for reading the input of commands, and for atomically replacing small files.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
 use crate::output::{Exit, stop, unreadable};
+
+/// The UTF-8 byte order mark, which Windows programs often write at the start of a file.
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+/// Opens the input of a command, which is standard input if `path` is `-`. Skips a byte order mark.
+pub fn open_input(path: &Path) -> io::Result<impl BufRead + use<>> {
+    let mut input: Box<dyn Read> =
+        if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
+    let mut start = Vec::new();
+    input.by_ref().take(BYTE_ORDER_MARK.len() as u64).read_to_end(&mut start)?;
+    if start == BYTE_ORDER_MARK {
+        start.clear();
+    }
+    Ok(BufReader::new(io::Cursor::new(start).chain(input)))
+}
+
+/// Returns the name by which error messages refer to the input of [`open_input`].
+pub fn input_name(path: &Path) -> &Path {
+    if path == Path::new("-") { Path::new("standard input") } else { path }
+}
 
 /// Reads a text file, adding its path to any error.
 pub fn read_text(path: &Path) -> anyhow::Result<String> {

@@ -2,7 +2,7 @@
 //! agent's actions are sent in file order.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader};
+use std::io::BufRead;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
@@ -19,12 +19,16 @@ use nethical_protocol::action::Action;
 use nethical_protocol::error::Problem;
 
 use crate::connect::sender::{Decider, TargetArgs};
+use crate::files;
 use crate::load::actions::stamp;
 use crate::load::latency::{self, Summary, Tally};
 use crate::output::{self, Exit, Format, stop};
 
 /// Maximum number of actions in a file. Each action takes about 1 KiB of memory.
 const LINES_MAX: usize = 2_000_000;
+/// Describes the input format in error messages.
+const FORMAT_HINT: &str = r#"The input must be JSON Lines in UTF-8, with one action on each line. For example:
+{"tenant": "shop", "agent_id": "support-bot", "kind": "tool_call", "name": "get_order", "args": {"id": 7}}"#;
 
 /// See `nethical submit --help`.
 #[derive(Debug, Args)]
@@ -35,12 +39,12 @@ const LINES_MAX: usize = 2_000_000;
     request_id is generated for lines that have none.\n\n\
     Exits with 1 if any request failed. Exits with 4 if a request has an unknown outcome: the cluster may or may not \
     have made a decision. A denied action does not count as a failure.\n\n\
-    Examples:\n  nethical submit actions.jsonl\n  \
+    Examples:\n  nethical submit actions.jsonl\n  head -n 100 actions.jsonl | nethical submit -\n  \
     nethical submit actions.jsonl --endpoint http://127.0.0.1:8001 --endpoint http://127.0.0.1:8002 --batch 50\n  \
     nethical submit actions.jsonl --protocol quic --ca nethical-data/ca/ca.pem -o json"
 )]
 pub struct SubmitArgs {
-    /// JSON Lines file with one action per line.
+    /// JSON Lines file with one action per line, or - for standard input.
     #[arg(value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
@@ -49,7 +53,7 @@ pub struct SubmitArgs {
     #[arg(long, default_value_t = 8, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1024))]
     in_flight: u64,
     /// Create every tenant in the file that does not exist yet. Without this flag, missing tenants
-    /// are created only on a cluster that has no admin token. Even there, a tenant is not created
+    /// are created only if you pass no token, as with `nethical dev`. Even then, a tenant is not created
     /// if its name looks like a typo of an existing name.
     #[arg(long)]
     create_tenants: bool,
@@ -61,22 +65,36 @@ type Numbered = (u64, Action);
 /// Reads and validates the whole file, so that an invalid line stops the command before anything is
 /// sent.
 fn read(path: &Path) -> anyhow::Result<Vec<Numbered>> {
-    let usage = |what: String| stop(Exit::Usage, what);
-    let file = std::fs::File::open(path).map_err(|error| output::unreadable(path, &error))?;
+    let name = files::input_name(path);
+    let input = files::open_input(path).map_err(|error| output::unreadable(name, &error))?;
+
     let mut actions = Vec::new();
-    for (index, line) in BufReader::new(file).lines().enumerate() {
-        let line = line.map_err(|error| output::unreadable(path, &error))?;
-        if line.trim().is_empty() {
+    for (number, line) in (1..).zip(input.split(b'\n')) {
+        let line = line.map_err(|error| output::unreadable(name, &error))?;
+        if line.trim_ascii().is_empty() {
             continue;
         }
-        let place = || format!("{}:{}", path.display(), index + 1);
-        let action = from_line(&line).and_then(checked).map_err(|problem| usage(format!("{}: {problem}", place())))?;
-        actions.push((index as u64 + 1, action));
+        let action = parse(&line).map_err(|error| {
+            // If even the first line is invalid, the input probably has another format.
+            let hint = if actions.is_empty() { format!("\n{FORMAT_HINT}") } else { String::new() };
+            stop(Exit::Usage, format!("{}:{number}: {error}{hint}", name.display()))
+        })?;
+        actions.push((number, action));
         if actions.len() > LINES_MAX {
-            return Err(usage(format!("{} has more than {LINES_MAX} actions; split the file", path.display())));
+            return Err(stop(Exit::Usage, format!("{} has more than {LINES_MAX} actions; split it", name.display())));
         }
     }
+
+    if actions.is_empty() {
+        return Err(stop(Exit::Usage, format!("{} has no actions\n{FORMAT_HINT}", name.display())));
+    }
     Ok(actions)
+}
+
+fn parse(line: &[u8]) -> anyhow::Result<Action> {
+    let line = str::from_utf8(line).context("the line is not valid UTF-8")?;
+    anyhow::ensure!(line.trim_start().starts_with('{'), "the line is not a JSON object");
+    Ok(from_line(line).and_then(checked)?)
 }
 
 /// Validates an action against the size limits. If the action has no request id, `client_chosen` is
@@ -152,10 +170,6 @@ pub async fn send_all(
 /// Runs the command.
 pub async fn run(args: SubmitArgs, format: Format) -> anyhow::Result<()> {
     let actions = read(&args.file)?;
-    if actions.is_empty() {
-        let hint = "write one action per line (see `nethical submit --help`)";
-        return Err(stop(Exit::Usage, format!("{} has no actions: {hint}", args.file.display())));
-    }
     let mut tenants: BTreeMap<&str, u64> = BTreeMap::new();
     for (_, action) in &actions {
         *tenants.entry(&action.tenant).or_default() += 1;
@@ -237,6 +251,25 @@ mod tests {
     }
 
     #[test]
+    fn a_byte_order_mark_and_windows_line_endings_are_accepted() {
+        let example = FORMAT_HINT.lines().last().expect("an example");
+        let (_dir, path) = file(&format!("\u{feff}{example}\r\n\r\n{example}\r\n"));
+        let lines: Vec<u64> = read(&path).expect("two actions").iter().map(|(line, _)| *line).collect();
+        assert_eq!(lines, [1, 3]);
+    }
+
+    #[test]
+    fn input_in_another_format_is_rejected_with_an_example() {
+        let (_dir, path) = file("");
+        let utf16 = b"\xff\xfe{\0}\0".as_slice();
+        for input in [utf16, b"", b"tenant,agent\nshop,bot", b"[{}]", b"{\n}", br#"{"resourceSpans": []}"#] {
+            std::fs::write(&path, input).expect("written");
+            let error = read(&path).expect_err("no actions").to_string();
+            assert!(error.ends_with(FORMAT_HINT), "{error}");
+        }
+    }
+
+    #[test]
     fn an_invalid_line_is_reported_before_anything_is_sent() {
         let (_dir, path) =
             file("{\"tenant\":\"t\",\"agent_id\":\"a\",\"kind\":\"message\",\"name\":\"n\"}\n{\"tenant\":\"t\"}\n");
@@ -245,7 +278,7 @@ mod tests {
         let (_dir, path) = file("{\"tenat\":\"t\",\"agent_id\":\"a\",\"kind\":\"message\",\"name\":\"n\"}\n");
         let error = read(&path).expect_err("a slip").to_string();
         assert!(
-            error.ends_with("a.jsonl:1: malformed-request: unknown field `tenat`: did you mean `tenant`?"),
+            error.contains("a.jsonl:1: malformed-request: unknown field `tenat`: did you mean `tenant`?\n"),
             "{error}"
         );
         let (_dir, path) = file("{\"tenant\":\"\",\"agent_id\":\"a\",\"kind\":\"message\",\"name\":\"n\"}\n");
