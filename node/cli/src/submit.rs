@@ -10,13 +10,17 @@ use std::time::Instant;
 use anyhow::Context;
 use clap::Args;
 use indicatif::ProgressBar;
+use itertools::Itertools;
 use parking_lot::Mutex;
+use serde::Serialize;
 use tokio::task::JoinSet;
 
 use nethical_client::action::from_line;
 use nethical_client::request::{self, id};
 use nethical_protocol::action::Action;
-use nethical_protocol::error::Problem;
+use nethical_protocol::decision::{ItemAnswer, Verdict};
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::DecisionId;
 
 use crate::connect::sender::{Decider, TargetArgs};
 use crate::files;
@@ -26,6 +30,8 @@ use crate::output::{self, Exit, Format, stop};
 
 /// Maximum number of actions in a file. Each action takes about 1 KiB of memory.
 const LINES_MAX: usize = 2_000_000;
+/// Maximum number of stopped actions in the table. The JSON output lists all of them.
+const STOPPED_SHOWN_MAX: usize = 20;
 /// Describes the input format in error messages.
 const FORMAT_HINT: &str = r#"The input must be JSON Lines in UTF-8, with one action on each line. For example:
 {"tenant": "shop", "agent_id": "support-bot", "kind": "tool_call", "name": "get_order", "args": {"id": 7}}"#;
@@ -61,6 +67,42 @@ pub struct SubmitArgs {
 
 /// An action and its line number, starting at 1.
 type Numbered = (u64, Action);
+
+/// The output of the command.
+#[derive(Debug, Serialize)]
+struct Report {
+    #[serde(flatten)]
+    summary: Summary,
+    /// The stopped actions, ordered by line number.
+    stopped: Vec<StoppedAction>,
+}
+
+/// An action that may not run, for example because it was blocked or needs approval.
+#[derive(Debug, Serialize)]
+struct StoppedAction {
+    line: u64,
+    agent_id: String,
+    name: String,
+    verdict: Verdict,
+    /// `None` if a node repeated an earlier denial without a new decision.
+    decision_id: Option<DecisionId>,
+    reason: String,
+}
+
+impl StoppedAction {
+    /// Returns `None` if the action was allowed, or failed for a reason other than a repeated denial.
+    fn of(line: u64, action: Action, answer: &ItemAnswer) -> Option<Self> {
+        let (verdict, decision_id, reason) = match &answer.result {
+            Ok(decision) if !decision.allowed => {
+                let reason = decision.reasons.iter().map(|reason| &reason.detail).join("; ");
+                (decision.verdict, Some(decision.decision_id), reason)
+            }
+            Err(problem) if problem.code == Code::DenialRepeated => (Verdict::Block, None, problem.detail.clone()),
+            _ => return None,
+        };
+        Some(Self { line, agent_id: action.agent, name: action.name, verdict, decision_id, reason })
+    }
+}
 
 /// Reads and validates the whole file, so that an invalid line stops the command before anything is
 /// sent.
@@ -121,36 +163,44 @@ fn split_into_lanes(actions: Vec<Numbered>, lanes: usize) -> Vec<Vec<Numbered>> 
     dealt
 }
 
-/// Sends the actions of one lane sequentially, in batches.
-async fn send_lane(decider: &dyn Decider, lane: Vec<Numbered>, batch: usize, tally: &Mutex<Tally>, bar: &ProgressBar) {
+/// Sends the actions of one lane sequentially, in batches. Returns those that were stopped.
+async fn send_lane(
+    decider: &dyn Decider,
+    lane: Vec<Numbered>,
+    batch: usize,
+    tally: &Mutex<Tally>,
+    bar: &ProgressBar,
+) -> Vec<StoppedAction> {
+    let mut stopped = Vec::new();
     let mut rest = lane.into_iter();
     loop {
         let (lines, mut actions): (Vec<u64>, Vec<Action>) = rest.by_ref().take(batch).unzip();
         if actions.is_empty() {
-            return;
+            return stopped;
         }
         // Generate request ids just before sending, because they contain a timestamp. In a long
         // file, ids generated at the start could be too old for the cluster's deduplication window.
         actions.iter_mut().filter(|action| !action.client_chosen).for_each(stamp);
         let started = Instant::now();
-        let answers = decider.decide(actions).await;
+        let answers = decider.decide(actions.clone()).await;
         let latency = started.elapsed();
         let mut tally = tally.lock();
-        for (line, answer) in lines.iter().zip(&answers) {
+        for (line, action, answer) in itertools::izip!(&lines, actions, &answers) {
             tally.answer(answer, latency);
             tally.receipt(*line, answer);
+            stopped.extend(StoppedAction::of(*line, action, answer));
         }
         bar.inc(lines.len() as u64);
     }
 }
 
 /// Sends all actions, with at most `lanes` requests in flight.
-pub async fn send_all(
+async fn send_all(
     decider: Arc<dyn Decider>,
     actions: Vec<Numbered>,
     batch: usize,
     lanes: usize,
-) -> anyhow::Result<Summary> {
+) -> anyhow::Result<Report> {
     let bar = output::bar(actions.len() as u64, "submitting");
     let mut tasks = JoinSet::new();
     let tally = Arc::new(Mutex::new(Tally::default()));
@@ -160,11 +210,35 @@ pub async fn send_all(
         let bar = bar.clone();
         tasks.spawn(async move { send_lane(&*decider, lane, batch, &tally, &bar).await });
     }
+
+    let mut stopped = Vec::new();
     while let Some(done) = tasks.join_next().await {
-        done.context("a submission task failed")?;
+        stopped.extend(done.context("a submission task failed")?);
     }
     bar.finish_and_clear();
-    Ok(std::mem::take(&mut *tally.lock()).finish())
+
+    stopped.sort_by_key(|action| action.line);
+    let summary = std::mem::take(&mut *tally.lock()).finish();
+    Ok(Report { summary, stopped })
+}
+
+fn print(Report { summary, stopped }: &Report) -> anyhow::Result<()> {
+    output::print_rows(&["", ""], latency::rows(summary), "")?;
+    if stopped.is_empty() {
+        return Ok(());
+    }
+
+    output::print_line("\nStopped actions:")?;
+    let rows = stopped.iter().take(STOPPED_SHOWN_MAX).map(|action| {
+        let decision = output::or_dash(action.decision_id);
+        row![action.line, action.agent_id, action.name, action.verdict.as_str(), decision, action.reason]
+    });
+    output::print_rows(&["LINE", "AGENT", "ACTION", "VERDICT", "DECISION", "REASON"], rows, "")?;
+    if stopped.len() > STOPPED_SHOWN_MAX {
+        let more = stopped.len() - STOPPED_SHOWN_MAX;
+        output::print_line(&format!("and {more} more; list them with `nethical audit query --verdict VERDICT`"))?;
+    }
+    Ok(())
 }
 
 /// Runs the command.
@@ -176,9 +250,9 @@ pub async fn run(args: SubmitArgs, format: Format) -> anyhow::Result<()> {
     }
     args.target.create_tenants(&tenants, args.create_tenants).await?;
     let decider = args.target.connect().await?;
-    let summary = send_all(decider, actions, args.target.batch as usize, args.in_flight as usize).await?;
-    format.list(&summary, &["", ""], latency::rows(&summary), "")?;
-    verdict_of(&summary)
+    let report = send_all(decider, actions, args.target.batch as usize, args.in_flight as usize).await?;
+    format.print(&report, || print(&report))?;
+    verdict_of(&report.summary)
 }
 
 /// Succeeds if every action received a decision. Otherwise fails with exit code 4 if any outcome is
@@ -197,13 +271,11 @@ pub fn verdict_of(summary: &Summary) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use nethical_protocol::decision::{ItemAnswer, Verdict};
-
     use super::*;
-    use crate::load::latency::tests::decided;
+    use crate::load::latency::tests::{decided, failed};
     use futures::future::BoxFuture;
 
-    /// A fake decider that allows every action and records the order of the requests.
+    /// A fake decider that blocks only the action `wipe`, and records the order of the requests.
     #[derive(Default)]
     struct Recorder(Mutex<Vec<(String, String)>>);
 
@@ -212,7 +284,8 @@ mod tests {
             Box::pin(async move {
                 tokio::task::yield_now().await;
                 self.0.lock().extend(actions.iter().map(|action| (action.agent.clone(), action.name.clone())));
-                actions.iter().map(|action| decided(&action.request_id, 1, Verdict::Allow)).collect()
+                let verdict = |action: &Action| if action.name == "wipe" { Verdict::Block } else { Verdict::Allow };
+                actions.iter().map(|action| decided(&action.request_id, 1, verdict(action))).collect()
             })
         }
     }
@@ -236,7 +309,7 @@ mod tests {
             .collect();
         let (_dir, path) = file(&text);
         let recorder = Arc::new(Recorder::default());
-        let summary = send_all(recorder.clone(), read(&path).expect("good lines"), 3, 4).await.expect("sent");
+        let summary = send_all(recorder.clone(), read(&path).expect("good lines"), 3, 4).await.expect("sent").summary;
         assert_eq!((summary.submitted, summary.decided, summary.receipts.len()), (200, 200, 200));
         assert_eq!(
             summary.receipts.iter().map(|receipt| receipt.line).collect::<Vec<_>>(),
@@ -248,6 +321,23 @@ mod tests {
                 asked.iter().filter(|(who, _)| *who == format!("a{agent}")).map(|(_, name)| name).collect();
             assert!(names.is_sorted(), "agent {agent}: {names:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn stopped_actions_are_listed_in_file_order() {
+        let lines = [("a", "read"), ("b", "wipe"), ("a", "wipe")].map(|(agent, name)| {
+            format!(r#"{{"tenant":"t","agent_id":"{agent}","kind":"tool_call","name":"{name}"}}"#)
+        });
+        let (_dir, path) = file(&lines.join("\n"));
+        let report = send_all(Arc::new(Recorder::default()), read(&path).expect("valid"), 2, 2).await.expect("sent");
+        let stopped: Vec<_> = report.stopped.iter().map(|action| (action.line, action.agent_id.as_str())).collect();
+        assert_eq!(stopped, [(2, "b"), (3, "a")]);
+    }
+
+    #[test]
+    fn a_repeated_denial_is_listed_as_stopped_but_other_errors_are_not() {
+        let is_listed = |code| StoppedAction::of(1, Action::default(), &failed("a", code)).is_some();
+        assert_eq!([Code::DenialRepeated, Code::NoQuorum].map(is_listed), [true, false]);
     }
 
     #[test]

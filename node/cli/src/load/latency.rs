@@ -40,7 +40,7 @@ pub struct Receipt {
     pub record: DecisionRecord,
 }
 
-/// The output of `submit -o json`. The output of `load` has these fields and more.
+/// The fields that the JSON outputs of `submit` and `load` share.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Summary {
     /// Number of actions sent.
