@@ -126,15 +126,18 @@ fn named_scopes(spec: &LimitSpec) -> Vec<HoldScope> {
     scopes
 }
 
-/// Returns a warning if `unit` looks like a misspelt built-in unit. It cannot be refused, because
+/// Returns a warning if `unit` is not built in. It cannot be refused, because
 /// actions may state costs in any unit.
 fn unit_warning(unit: &str) -> Option<String> {
-    let built_in = ["usd", "requests", IN_FLIGHT, TOKENS, INPUT, OUTPUT, CACHE_READ, CACHE_WRITE];
+    let built_in = ["usd", "requests", "hits", IN_FLIGHT, TOKENS, INPUT, OUTPUT, CACHE_READ, CACHE_WRITE];
     if money::is_money(unit) || built_in.contains(&unit) {
         return None;
     }
-    let meant = nearest(unit, built_in)?;
-    Some(format!("only actions that state a cost in `{unit}` are counted; did you mean `{meant}`?"))
+    let advice = match nearest(unit, built_in) {
+        Some(meant) => format!("did you mean `{meant}`?"),
+        None => "model calls are counted in `usd` and `tokens`".to_owned(),
+    };
+    Some(format!("only actions that state a cost in `{unit}` are counted; {advice}"))
 }
 
 /// Returns a warning for each scope in which no past decision is found.
@@ -169,4 +172,16 @@ rpcs! {
     104: SharesRequestV1 => SharesResponseV1;
     105: LeaseTotalsRequestV1 => LeaseTotalsResponseV1;
     160: CountersRequestV1 => CountersResponseV1, carries |request| Partition(request.group);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_unit_that_is_not_built_in_gets_a_warning() {
+        assert!(unit_warning("dollars").is_some_and(|warning| warning.contains("`usd`")));
+        assert!(unit_warning("tokns").is_some_and(|warning| warning.contains("did you mean `tokens`")));
+        assert_eq!(["usd_micros", "requests", "hits", INPUT].map(unit_warning), [None, None, None, None]);
+    }
 }
