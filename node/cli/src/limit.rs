@@ -296,14 +296,7 @@ pub async fn run(command: LimitCommand, format: Format) -> anyhow::Result<()> {
     match command {
         LimitCommand::Set(args) => {
             let spec = args.spec()?;
-            Box::pin(set::run(&args.endpoint.connect()?, spec, args.reset_usage, format)).await?;
-            if args.kind.concurrency.is_some() {
-                remark(
-                    "this limit counts only actions with a reservation; the SDK adapters make reservations, but hooks \
-                     and proxies do not",
-                );
-            }
-            Ok(())
+            Box::pin(set::run(&args.endpoint.connect()?, spec, args.reset_usage, format)).await
         }
         LimitCommand::Remove { tenant, id, endpoint } => {
             let what = format!("removal of limit {tenant}/{id}");

@@ -1,4 +1,5 @@
-//! Runs `nethical limit set`, and tells the user what happened to the limit that it replaces.
+//! Runs `nethical limit set`, and describes the new limit and how it differs from the one that it
+//! replaces.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,11 +10,12 @@ use nethical_protocol::action::money;
 use nethical_protocol::api::{
     GetLimitUsage, LimitRequest, LimitUsage, ListLimits, PutLimit, PutLimitQuery, TenantQuery, UsageQuery,
 };
-use nethical_protocol::control::LimitSpec;
+use nethical_protocol::control::{KeyPart, LimitKind, LimitSpec};
+use nethical_protocol::decision::LimitMode;
 use nethical_protocol::error::Code;
 
 use crate::connect::http::Admin;
-use crate::output::{ExitError, Format, print_json, remark, report, require_acknowledged};
+use crate::output::{ExitError, Format, print_json, print_line, remark, report, require_acknowledged};
 
 /// Number of counters whose usage is added up for a refused reset. This is the API's maximum.
 const COUNTERS_SUMMED: usize = 200;
@@ -48,10 +50,91 @@ pub(super) async fn run(admin: &Admin, spec: LimitSpec, reset_usage: bool, forma
 
     let ack = answer.ack;
     let name = format!("limit {}/{}", spec.tenant, spec.id);
-    let Some(old) = old.filter(|_| !ack.unchanged) else { return report(&ack, &name, format) };
-    // The node fills in the owner and the time zone, so compare with the limit as it was stored.
+    // The node fills in the owner and the time zone, so describe the limit as it was stored.
     let new = stored(admin, &spec).await.ok().flatten().unwrap_or(spec);
-    report(&ack, &format!("{name} {}", replacement_text(&old, &new)), format)
+    print_line(&description(&new))?;
+    match old.filter(|_| !ack.unchanged) {
+        Some(old) => report(&ack, &format!("{name} {}", replacement_text(&old, &new)), format),
+        None => report(&ack, &name, format),
+    }
+}
+
+/// Describes what a limit allows, to which actions it applies, and what happens when it is exceeded.
+fn description(spec: &LimitSpec) -> String {
+    let subject = match spec.key.as_slice() {
+        [] | [KeyPart::Tenant] if spec.tenant != "*" => format!("All agents of {} together", spec.tenant),
+        [] => "All tenants together".to_owned(),
+        [part] => format!("Each {}", part.as_str()),
+        parts => format!("Each combination of {}", parts.iter().map(|part| part.as_str()).join(" and ")),
+    };
+    let mut sentences = vec![format!("{subject} may use {}.", allowance(spec))];
+
+    let tools = spec.tools_named().join(" or ");
+    let filters = [("agent", &spec.agent), ("cohort", &spec.cohort), ("tool", &tools)];
+    let filters = filters
+        .iter()
+        .filter(|(_, name)| !name.is_empty())
+        .map(|(kind, name)| format!("the {kind} is {name}"))
+        .join(" and ");
+    if !filters.is_empty() {
+        sentences.push(format!("An action counts only if {filters}."));
+    }
+    if !spec.except.is_empty() {
+        sentences.push(format!("These agents are exempt: {}.", spec.except.join(", ")));
+    }
+    for part in spec.key.iter().filter(|part| matches!(part, KeyPart::Session | KeyPart::Cohort | KeyPart::User)) {
+        sentences.push(format!("Actions without a {0} count as one {0}.", part.as_str()));
+    }
+    match spec.kind {
+        LimitKind::Concurrency { .. } => sentences.push(
+            "Only actions with a reservation count. The SDK adapters make reservations, but hooks and proxies do not."
+                .to_owned(),
+        ),
+        LimitKind::Rate { .. } if !spec.key.contains(&KeyPart::Agent) && spec.agent.is_empty() => {
+            sentences.push("A burst that agents share is reduced by one second's refill, rounded up.".to_owned());
+        }
+        _ => {}
+    }
+    if spec.reserve > 0 {
+        sentences.push(format!("The limit sets aside {} for critical actions.", quantity(spec, spec.reserve)));
+    }
+
+    sentences.push(match spec.mode {
+        LimitMode::Enforce => "Actions beyond the limit are blocked.".to_owned(),
+        mode => format!("In {} mode, actions beyond the limit are still allowed.", mode.as_str()),
+    });
+    sentences.join(" ")
+}
+
+/// Describes the amount and period of a limit, such as `20 usd per calendar month (UTC)`.
+fn allowance(spec: &LimitSpec) -> String {
+    let quantity = |amount| quantity(spec, amount);
+    match spec.kind {
+        LimitKind::Rate { amount, period_s, burst } => {
+            format!("{} per {}, in bursts of up to {}", quantity(amount), period_text(period_s), quantity(burst))
+        }
+        LimitKind::Budget { cap, window_s: 86_400 } => format!("{} per day (UTC)", quantity(cap)),
+        LimitKind::Budget { cap, window_s } => format!("{} per {}", quantity(cap), period_text(window_s)),
+        LimitKind::Rolling { cap, window_s } => format!("{} in any {}", quantity(cap), period_text(window_s)),
+        LimitKind::Lifetime { cap } => format!("{} in total", quantity(cap)),
+        LimitKind::Concurrency { cap } => format!("{} at a time", quantity(cap)),
+        LimitKind::Calendar { cap, window } => {
+            let zone = if spec.timezone.is_empty() { "UTC" } else { &spec.timezone };
+            format!("{} per calendar {} ({zone})", quantity(cap), window.as_str())
+        }
+    }
+}
+
+/// Formats a period in the largest unit that divides it, such as `90 seconds` or `7 days`.
+fn period_text(seconds: u64) -> String {
+    let units = [(86_400, "day"), (3_600, "hour"), (60, "minute")];
+    let (unit_s, unit) = units.into_iter().find(|(unit_s, _)| seconds.is_multiple_of(*unit_s)).unwrap_or((1, "second"));
+    if seconds == unit_s { unit.to_owned() } else { format!("{} {unit}s", seconds / unit_s) }
+}
+
+fn quantity(spec: &LimitSpec, amount: u64) -> String {
+    let (amount, unit) = money::written(&spec.unit, amount);
+    if amount == "1" && unit == "requests" { "1 request".to_owned() } else { format!("{amount} {unit}") }
 }
 
 /// Returns the current limit with the tenant and id of `spec`.
@@ -116,9 +199,30 @@ fn settings(spec: &LimitSpec) -> BTreeMap<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use nethical_protocol::control::{CalendarWindow, KeyPart, LimitKind};
+    use nethical_protocol::control::CalendarWindow;
 
     use super::*;
+
+    #[test]
+    fn a_description_states_the_unit_the_period_the_scope_and_the_effect() {
+        let monthly = LimitSpec::new("shop", "models", LimitKind::Calendar { cap: 20, window: CalendarWindow::Month });
+        assert_eq!(
+            description(&LimitSpec { key: vec![KeyPart::Agent], ..monthly }),
+            "Each agent may use 20 requests per calendar month (UTC). Actions beyond the limit are blocked."
+        );
+
+        let refunds = LimitSpec {
+            unit: "usd_micros".into(),
+            tools: vec!["refund".into(), "credit_*".into()],
+            mode: LimitMode::Shadow,
+            ..LimitSpec::new("shop", "refunds", LimitKind::Rolling { cap: 2_500_000, window_s: 5_400 })
+        };
+        assert_eq!(
+            description(&refunds),
+            "All agents of shop together may use 2.5 usd in any 90 minutes. An action counts only if the tool is \
+             refund or credit_*. In shadow mode, actions beyond the limit are still allowed."
+        );
+    }
 
     #[test]
     fn a_replacement_lists_what_changed_and_whether_the_usage_was_kept() {
