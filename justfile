@@ -14,12 +14,8 @@ verify:
     RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps --locked
     cargo test --workspace --locked
 
-# Generate docs/reference/commands.md. Later builds of the binary embed it.
-commands:
-    cargo run --quiet --locked --package nethical-node --example commands
-
 # Build the documentation as a static site, into node/console/dist/docs.
-docs: commands
+docs:
     npm ci --silent --ignore-scripts --no-audit --no-fund --prefix node/console
     npm run --silent docs --prefix node/console
 

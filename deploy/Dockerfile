@@ -12,8 +12,6 @@ COPY --from=node /usr/local /opt/node
 ENV PATH=/opt/node/bin:$PATH NETHICAL_REQUIRE_CONSOLE=1 CARGO_PROFILE_RELEASE_STRIP=symbols
 WORKDIR /src
 COPY . .
-# Generate the command reference, which the binary also embeds.
-RUN cargo run --locked --package nethical-node --example commands
 RUN cargo build --profile dist --locked --no-default-features
 RUN cargo build --release --locked --package nethical-chaos
 RUN cargo build --release --locked --package nethical-sim --features probes

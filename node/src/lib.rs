@@ -30,8 +30,6 @@ mod server;
 mod supervisor;
 mod telemetry;
 
-pub use cli::definition as command_line;
-
 const _: () = assert!(
     !nethical_protocol::probe::ENABLED || cfg!(debug_assertions),
     "an optimised node must not have the simulator's probes: build it without the feature `probes`"

@@ -1,5 +1,5 @@
 // Collects the pages of the documentation from the repository, and reads the sidebar from docs/README.md.
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join, posix, sep } from "node:path";
 import { fileURLToPath } from "node:url";
 import type { DefaultTheme } from "vitepress";
@@ -12,7 +12,6 @@ export const STAGING = join(REPOSITORY, "node/console/.staging");
 const INDEX = "docs/README.md";
 const OPENAPI = "docs/reference/openapi.json";
 const HTTP = "docs/reference/http.md";
-const COMMANDS = "docs/reference/commands.md";
 
 /** Files that need an explicit path in the site. All other files keep their path relative to docs/. */
 const RENAMED = {
@@ -24,14 +23,6 @@ const RENAMED = {
   "node/console/public/assets/icon.svg": "icon.svg",
 };
 
-/** Replaces the command reference if it was not generated before the build. CONTRIBUTING.md gives the reason. */
-const COMMANDS_PLACEHOLDER = `# Commands
-
-Run \`nethical --help\` to list the commands, and \`nethical COMMAND --help\` for a command's options and examples.
-
-This development build omits the full command reference. To include it, run \`just commands\` and build again.
-`;
-
 /** Maps the path of a file in the repository to its path in the site. */
 export type Files = Map<string, string>;
 
@@ -39,7 +30,7 @@ export type Files = Map<string, string>;
 export function stage(): Files {
   const names = readdirSync(join(REPOSITORY, "docs"), { recursive: true, encoding: "utf8" });
   const found = names.filter((name) => /\.(md|svg|png|json)$/.test(name)).map((name) => name.replaceAll(sep, "/"));
-  const paths = [...found.map((name) => `docs/${name}`), HTTP, COMMANDS].sort();
+  const paths = [...found.map((name) => `docs/${name}`), HTTP].sort();
   const files: Files = new Map(paths.map((path) => [path, posix.relative("docs", path)]));
   for (const [path, name] of Object.entries(RENAMED)) files.set(path, name);
 
@@ -55,7 +46,6 @@ export function stage(): Files {
 
 function read(path: string): string | Buffer {
   if (path === HTTP) return httpReference(JSON.parse(read(OPENAPI).toString()));
-  if (path === COMMANDS && !existsSync(join(REPOSITORY, path))) return COMMANDS_PLACEHOLDER;
   return readFileSync(join(REPOSITORY, path));
 }
 

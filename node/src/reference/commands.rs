@@ -1,15 +1,8 @@
-//! Generates `docs/reference/commands.md` from the clap definitions. Run it with `just commands`.
-//!
-//! The page is not committed. The next build of the binary embeds it with the rest of the
-//! documentation.
-#![allow(clippy::disallowed_methods, reason = "writes one of this repository's own documents")]
+//! Renders the command reference as Markdown, from the clap definitions.
 
 use std::collections::BTreeMap;
 
-use anyhow::Context;
 use clap::{Arg, Command};
-
-const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md");
 
 /// An option that at least this many commands share is described only once, at the top of the page.
 const COMMON_FROM: usize = 10;
@@ -29,18 +22,9 @@ This page is generated from the same definitions as `nethical COMMAND --help`.
 [Compatibility](compatibility.md) explains what a stable command guarantees.
 ";
 
-fn main() -> anyhow::Result<()> {
-    let page = render();
-    // Skip the write if the page is unchanged, so that Cargo does not rebuild the embedded
-    // documentation.
-    if std::fs::read_to_string(PATH).is_ok_and(|old| old == page) {
-        return Ok(());
-    }
-    std::fs::write(PATH, page).with_context(|| format!("cannot write {PATH}"))
-}
-
-fn render() -> String {
-    let mut whole = nethical_node::command_line();
+/// Returns the content of `docs/reference/commands.md`.
+pub fn render() -> String {
+    let mut whole = crate::cli::definition();
     whole.build();
     let mut leaves = Vec::new();
     collect(&whole, &mut leaves);

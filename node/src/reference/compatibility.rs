@@ -194,7 +194,7 @@ fn the_stable_routes_of_earlier_releases_are_compatible() {
 
 #[test]
 fn the_stable_commands_of_release_0_1_keep_their_options() {
-    let mut whole = crate::command_line();
+    let mut whole = crate::cli::definition();
     whole.build();
     assert!(COMMANDS.contains("\nhold lift "));
     for line in COMMANDS.lines().filter(|line| !line.starts_with('#')) {

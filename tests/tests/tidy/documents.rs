@@ -10,7 +10,7 @@ const TEST_COMMAND: &str = "cargo test --workspace --locked";
 
 /// Pages that the documentation build generates. `node/console/tests/docs.spec.ts` checks the links
 /// to their headings.
-const GENERATED_PAGES: [&str; 2] = ["docs/reference/commands.md", "docs/reference/http.md"];
+const GENERATED_PAGES: [&str; 1] = ["docs/reference/http.md"];
 
 /// Finds error codes whose section in docs/reference/errors.md is missing or out of date, and
 /// sections that belong to no error code.
@@ -173,7 +173,7 @@ fn a_broken_link_is_reported() {
 
 #[test]
 fn only_the_generated_pages_may_be_missing() {
-    let links = "[a](reference/http.md#callers) [b](reference/commands.md) [c](reference/other.md) [d](http.md)";
+    let links = "[a](reference/http.md#callers) [b](reference/other.md) [c](http.md)";
     assert_eq!(broken_links("docs/a.md", links, |_| None).len(), 2);
 }
 
