@@ -18,7 +18,7 @@ use flate2::write::GzEncoder;
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// Inputs of the console build, relative to the repository root.
-const SOURCES: [&str; 12] = [
+const SOURCES: [&str; 14] = [
     "node/console/package.json",
     "node/console/package-lock.json",
     "node/console/vite.config.ts",
@@ -31,6 +31,8 @@ const SOURCES: [&str; 12] = [
     "ARCHITECTURE.md",
     "SECURITY.md",
     "CHANGELOG.md",
+    "sim/README.md",
+    "chaos/README.md",
 ];
 
 fn main() -> Result<()> {
