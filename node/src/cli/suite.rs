@@ -33,8 +33,17 @@ pub fn run(program: &str, args: SuiteArgs, format: Format) -> anyhow::Result<()>
     let error = Command::new(&path).args(args.arguments).exec();
     if error.kind() == ErrorKind::NotFound {
         let why =
-            format!("{} is not installed; copy it from a release (see docs/operations/deployment.md)", path.display());
+            format!("{} is not installed; build it in a checkout with `{}`", path.display(), build_command(program));
         return Err(stop(Exit::Failed, why));
     }
     Err(error).with_context(|| format!("starting {}", path.display()))
+}
+
+/// Returns the command that builds `program` into the same directory as this binary.
+fn build_command(program: &str) -> String {
+    if cfg!(debug_assertions) {
+        return "cargo build --workspace".to_owned();
+    }
+    let features = if program == "nethical-sim" { " --features probes" } else { "" };
+    format!("cargo build --release --package {program}{features}")
 }

@@ -12,4 +12,5 @@ fn a_suite_gets_all_arguments_and_a_missing_suite_is_reported() {
     assert_eq!(machines.run("./nethical sim --help").1, "--help\n");
     let (code, printed) = machines.run("./nethical chaos plans");
     assert!(code == 1 && printed.contains("nethical-chaos is not installed"), "{printed}");
+    assert!(printed.contains("`cargo build "), "{printed}");
 }
