@@ -6,6 +6,7 @@ use super::grpc::unary;
 
 mod check;
 mod limit;
+mod messages;
 
 endpoints! {
     "adapters";

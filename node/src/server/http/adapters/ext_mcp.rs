@@ -6,8 +6,8 @@
 
 use std::borrow::Cow;
 
-use envoy_types::pb::google::protobuf::Struct;
 use prost::Message;
+use prost_types::Struct;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 

@@ -4,16 +4,7 @@
 //! If the body contains a Model Context Protocol (MCP) call, the request is decided as a call to
 //! that tool. Any other request is decided by its method and path.
 
-use envoy_types::pb::envoy::config::core::v3::header_value_option::HeaderAppendAction;
-use envoy_types::pb::envoy::config::core::v3::{HeaderValue, HeaderValueOption};
-use envoy_types::pb::envoy::service::auth::v3::attribute_context::HttpRequest;
-use envoy_types::pb::envoy::service::auth::v3::check_response::HttpResponse;
-use envoy_types::pb::envoy::service::auth::v3::{
-    AttributeContext, CheckRequest, CheckResponse, DeniedHttpResponse, OkHttpResponse,
-};
-use envoy_types::pb::envoy::r#type::v3::HttpStatus;
-use envoy_types::pb::google::protobuf::value::Kind;
-use envoy_types::pb::google::rpc::Status;
+use prost_types::value::Kind;
 use tonic::Code as GrpcCode;
 
 use nethical_protocol::error::{Class, Code, Problem};
@@ -23,6 +14,10 @@ use super::super::grpc::{FLAT, Layout, STRUCT, string_field, timeout};
 use super::super::mcp;
 use super::super::proxied::{Line, ProxiedRequest, UNNAMED};
 use super::super::ruling::{EnforcedDecision, Ruling};
+use super::messages::{
+    AttributeContext, CheckRequest, CheckResponse, DeniedHttpResponse, HeaderValue, HeaderValueOption, HttpRequest,
+    HttpResponse, HttpStatus, OVERWRITE_IF_EXISTS_OR_ADD, OkHttpResponse, Status,
+};
 
 /// The metadata namespace of Envoy's JWT authentication filter.
 const TOKENS: &str = "envoy.filters.http.jwt_authn";
@@ -132,8 +127,8 @@ fn agent_of<'a>(attributes: &'a AttributeContext, http: &'a HttpRequest) -> &'a 
         Some(Kind::StructValue(claims)) => Some((name, string_field(claims, "sub")?)),
         _ => None,
     });
-    // A request can have several verified JWTs, and their map is unordered. Take the minimum, so
-    // that a given set of JWTs always selects the same agent.
+    // A request can have several verified JWTs. Take the minimum, so that a given set of JWTs always
+    // selects the same agent.
     let subject = subjects.min().map(|(_, subject)| subject);
     let candidates = [
         header(http, setting(attributes, "agent_header")),
@@ -149,8 +144,8 @@ fn answer(ruled: &EnforcedDecision, tool: Option<&mcp::McpCall<'_>>) -> CheckRes
     let stamp = option(DECISION, &ruled.decision_id());
     let retry_after_ms = match &ruled.ruling {
         Ruling::Go => {
-            let ok = OkHttpResponse { headers: vec![stamp], ..OkHttpResponse::default() };
-            return respond(GrpcCode::Ok, String::new(), HttpResponse::OkResponse(ok));
+            let ok = OkHttpResponse { headers: vec![stamp] };
+            return respond(GrpcCode::Ok, String::new(), HttpResponse::Ok(ok));
         }
         // Deny instead of returning an error. Envoy can be configured to allow a request when the
         // check fails, and a client could exploit that by provoking one of these errors.
@@ -178,17 +173,17 @@ fn answer(ruled: &EnforcedDecision, tool: Option<&mcp::McpCall<'_>>) -> CheckRes
 /// request.
 fn failed(problem: &Problem) -> CheckResponse {
     let text = problem.to_string();
-    let response = HttpResponse::ErrorResponse(http_denial(503, &text));
+    let response = HttpResponse::Error(http_denial(503, &text));
     respond(GrpcCode::Unavailable, text, response)
 }
 
 fn denied(response: DeniedHttpResponse, code: GrpcCode) -> CheckResponse {
-    respond(code, String::new(), HttpResponse::DeniedResponse(response))
+    respond(code, String::new(), HttpResponse::Denied(response))
 }
 
 fn respond(code: GrpcCode, message: String, response: HttpResponse) -> CheckResponse {
-    let status = Some(Status { code: code as i32, message, details: Vec::new() });
-    CheckResponse { status, http_response: Some(response), dynamic_metadata: None }
+    let status = Some(Status { code: code as i32, message });
+    CheckResponse { status, http_response: Some(response) }
 }
 
 fn http_denial(code: i32, text: &str) -> DeniedHttpResponse {
@@ -198,6 +193,5 @@ fn http_denial(code: i32, text: &str) -> DeniedHttpResponse {
 
 fn option(key: &str, value: &str) -> HeaderValueOption {
     let header = HeaderValue { key: key.to_owned(), value: value.to_owned(), raw_value: Vec::new() };
-    let append_action = HeaderAppendAction::OverwriteIfExistsOrAdd.into();
-    HeaderValueOption { header: Some(header), append_action, ..HeaderValueOption::default() }
+    HeaderValueOption { header: Some(header), append_action: OVERWRITE_IF_EXISTS_OR_ADD }
 }

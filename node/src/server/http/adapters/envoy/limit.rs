@@ -12,11 +12,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use envoy_types::pb::envoy::config::core::v3::HeaderValue;
-use envoy_types::pb::envoy::extensions::common::ratelimit::v3::RateLimitDescriptor;
-use envoy_types::pb::envoy::service::ratelimit::v3::rate_limit_response::{self, DescriptorStatus, RateLimit};
-use envoy_types::pb::envoy::service::ratelimit::v3::{RateLimitRequest, RateLimitResponse};
-use envoy_types::pb::google::protobuf::Duration;
+use prost_types::Duration;
 use tokio::task::JoinHandle;
 
 use nethical_protocol::action::{Action, Cost};
@@ -27,6 +23,9 @@ use super::super::super::call::{Call, retry_after_s};
 use super::super::grpc::{FLAT, Layout};
 use super::super::proxied::Line;
 use super::super::ruling::{Capabilities, EnforcedDecision, Ruling, enforce};
+use super::messages::{
+    DescriptorStatus, HeaderValue, OK, OVER_LIMIT, RateLimit, RateLimitDescriptor, RateLimitRequest, RateLimitResponse,
+};
 use crate::server::admission::fair_share::holder_of;
 use crate::server::http::memory::blocks::{Counter, TakeResult};
 use crate::server::submit::deadline;
@@ -35,9 +34,6 @@ use crate::server::submit::deadline;
 const UNITS: [&str; 2] = ["requests", "hits"];
 /// Maximum number of descriptors in one request.
 const DESCRIPTORS_MAX: usize = 16;
-/// Response codes of the rate limit service.
-const OK: i32 = rate_limit_response::Code::Ok as i32;
-const OVER_LIMIT: i32 = rate_limit_response::Code::OverLimit as i32;
 
 /// The [`Layout`] that is used to count the fields of a `RateLimitRequest`.
 pub static REQUEST: Layout = Layout(&[(2, &FLAT)]);
@@ -49,7 +45,7 @@ pub async fn should_rate_limit(call: Call, request: RateLimitRequest) -> Result<
     let mut response = RateLimitResponse { overall_code: OK, ..RateLimitResponse::default() };
     let mut wait_ms: Option<u64> = None;
     for descriptor in &request.descriptors {
-        let hits = descriptor.hits_addend.as_ref().map_or(u64::from(request.hits_addend), |number| number.value);
+        let hits = descriptor.hits_addend.unwrap_or(u64::from(request.hits_addend));
         let taken = take(&call, LimitDescriptor::of(descriptor, &request.domain), hits.max(1)).await?;
         wait_ms = wait_ms.max(taken.retry_after_ms);
         let code = if taken.passes { OK } else { OVER_LIMIT };
@@ -216,9 +212,8 @@ fn status(code: i32, limit: Option<QuotaState>) -> DescriptorStatus {
     DescriptorStatus {
         code,
         limit_remaining: small(limit.remaining),
-        current_limit: Some(RateLimit { requests_per_unit: small(limit.cap), unit: 0, name: limit.limit }),
+        current_limit: Some(RateLimit { requests_per_unit: small(limit.cap), name: limit.limit }),
         duration_until_reset: reset,
-        quota: None,
     }
 }
 
@@ -240,7 +235,7 @@ mod tests {
         let problem = check(&request).expect_err("a refund");
         assert_eq!(problem.code, Code::MalformedRequest);
         assert!(problem.detail.contains("is_negative_hits"), "{problem}");
-        request.descriptors[1] = RateLimitDescriptor { limit: Some(Default::default()), ..Default::default() };
+        request.descriptors[1] = RateLimitDescriptor { limit: Some(()), ..Default::default() };
         assert!(check(&request).expect_err("an override").detail.contains("override"));
     }
 }
