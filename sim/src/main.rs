@@ -249,10 +249,19 @@ fn main() -> anyhow::Result<ExitCode> {
     // third of the time of a short run.
     nethical_platform::disable_huge_pages();
     match Arguments::parse().command {
-        Command::Run(arguments) => command::run::run(&arguments.plan()?, &arguments.show),
+        Command::Run(arguments) => {
+            let plan = arguments.plan()?;
+            let replay = match &arguments.scenario {
+                Some(name) => command::fuzz::replay_scenario(name, &plan),
+                None => command::fuzz::replay(&plan),
+            };
+            command::run::run(&plan, &replay, &arguments.show)
+        }
         Command::Fuzz(arguments) => command::fuzz::fuzz(&arguments),
         Command::One => command::run::one(),
-        Command::Replay { plan, show } => command::run::run(&Plan::read(&plan)?, &show),
+        Command::Replay { plan, show } => {
+            command::run::run(&Plan::read(&plan)?, &format!("nethical-sim replay {}", plan.display()), &show)
+        }
         Command::Shrink { plan, run, out, minutes } => {
             let plan = plan.map_or_else(|| run.plan(), |path| Plan::read(&path))?;
             command::shrink::run(&plan, out, std::time::Duration::from_secs(minutes * 60))

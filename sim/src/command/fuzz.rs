@@ -164,7 +164,16 @@ pub fn sweep(
 /// Returns the command that repeats the run of a seed.
 pub fn replay(plan: &Plan) -> String {
     let seconds = plan.drawn_for_s.unwrap_or(plan.length_ms / 1_000);
-    let mut command = format!("nethical-sim run --seed {} --seconds {seconds}", plan.seed);
+    run_command(plan, &format!("--seconds {seconds}"))
+}
+
+/// Returns the command that repeats a run of the scenario `name`.
+pub fn replay_scenario(name: &str, plan: &Plan) -> String {
+    run_command(plan, &format!("--scenario {name}"))
+}
+
+fn run_command(plan: &Plan, selection: &str) -> String {
+    let mut command = format!("nethical-sim run --seed {} {selection}", plan.seed);
     command += &options(plan.net, plan.runtime);
     plan.planted.iter().for_each(|bug| command += &format!(" --planted {bug}"));
     command

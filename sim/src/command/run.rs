@@ -21,7 +21,9 @@ use crate::{Output, Show};
 const VIOLATIONS_SHOWN: usize = 20;
 
 /// Runs a plan and prints its result. The exit code is 1 if there is a violation.
-pub fn run(plan: &Plan, show: &Show) -> anyhow::Result<ExitCode> {
+///
+/// `replay` is the command that repeats the run, which the timeline shows.
+pub fn run(plan: &Plan, replay: &str, show: &Show) -> anyhow::Result<ExitCode> {
     start_logging(show.log.as_deref());
     if let Some(path) = &show.plan {
         write(path, &plan.to_json())?;
@@ -32,7 +34,7 @@ pub fn run(plan: &Plan, show: &Show) -> anyhow::Result<ExitCode> {
         write(path, &(lines.join("\n") + "\n"))?;
     }
     if let Some(path) = &show.html {
-        write(path, &page(plan, &done))?;
+        write(path, &page(plan, replay, &done))?;
     }
     match show.output {
         Output::Json => println!("{}", serde_json::to_string_pretty(&done.report)?),
@@ -57,7 +59,7 @@ pub fn one() -> anyhow::Result<ExitCode> {
 }
 
 /// Renders the run as an HTML timeline.
-fn page(plan: &Plan, done: &Done) -> String {
+fn page(plan: &Plan, replay: &str, done: &Done) -> String {
     let report = &done.report;
     let summary = [
         ("seed", report.seed.to_string()),
@@ -72,17 +74,10 @@ fn page(plan: &Plan, done: &Done) -> String {
     let violations: Vec<String> =
         report.violations.iter().map(|violation| format!("{}: {}", violation.check, violation.what)).collect();
     let title = format!("seed {}", report.seed);
-    let replay = super::fuzz::replay(plan);
     let commit = super::fuzz::commit();
     let events = events_of(plan, done);
-    let page = Page {
-        title: &title,
-        replay: &replay,
-        commit: &commit,
-        summary: &summary,
-        events: &events,
-        violations: &violations,
-    };
+    let page =
+        Page { title: &title, replay, commit: &commit, summary: &summary, events: &events, violations: &violations };
     html::page(&page)
 }
 
