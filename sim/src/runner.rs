@@ -64,16 +64,15 @@ pub fn execute(plan: &Plan) -> anyhow::Result<Done> {
     serde_json::from_slice(&done.stdout).context("parsing the result of the run")
 }
 
-/// Runs a plan in the current process, which must not have run another plan before. The trace
-/// events are retained if `keep` is set.
+/// Runs a plan in the current process, which must not have run another plan before. The events
+/// are added to `trace`, which must be empty.
 ///
 /// # Errors
 /// Returns the same errors as [`execute`]. If the run hangs, the caller must exit the process.
-pub fn execute_here(plan: &Plan, keep: bool) -> anyhow::Result<Done> {
+pub fn execute_here(plan: &Plan, trace: Trace) -> anyhow::Result<Done> {
     plan.check().context("the plan is invalid")?;
     detectors();
     let plan = plan.clone();
-    let trace = Trace::new(keep);
     let name = format!("seed {}", plan.seed);
     let thread = std::thread::Builder::new().name(name.clone()).stack_size(STACK_BYTES);
     let watched = trace.clone();

@@ -40,6 +40,8 @@ struct Inner {
     digest: Sha256,
     buffer: Vec<u8>,
     events: u64,
+    /// Simulated time of the latest event.
+    latest: Duration,
     /// The events, which are retained only on request because a run produces tens of thousands of
     /// them.
     kept: Option<Vec<Value>>,
@@ -50,13 +52,22 @@ impl Trace {
     pub fn new(keep: bool) -> Self {
         let kept = keep.then(Vec::new);
         let buffer = Vec::with_capacity(BUFFER_BYTES + 1_024);
-        Self { inner: Arc::new(Mutex::new(Inner { digest: Sha256::new(), buffer, events: 0, kept })) }
+        Self {
+            inner: Arc::new(Mutex::new(Inner {
+                digest: Sha256::new(),
+                buffer,
+                events: 0,
+                latest: Duration::ZERO,
+                kept,
+            })),
+        }
     }
 
     /// Adds an event to the trace. `node` is `None` for an event that does not belong to a node.
     pub fn event(&self, at: Duration, node: Option<NodeId>, kind: &'static str, fields: &[(&'static str, Field<'_>)]) {
         let mut inner = self.inner.lock();
         inner.events += 1;
+        inner.latest = inner.latest.max(at);
         let buffer = &mut inner.buffer;
         buffer.extend_from_slice(&(at.as_nanos() as u64).to_le_bytes());
         buffer.extend_from_slice(&node.map_or(0, |node| node.0).to_le_bytes());
@@ -82,6 +93,11 @@ impl Trace {
     /// Adding an event takes only microseconds, so `None` indicates a hung run.
     pub fn events_within(&self, timeout: Duration) -> Option<u64> {
         self.inner.try_lock_for(timeout).map(|inner| inner.events)
+    }
+
+    /// Returns the simulated time of the latest event, or `None` if the trace is locked.
+    pub fn try_latest(&self) -> Option<Duration> {
+        self.inner.try_lock().map(|inner| inner.latest)
     }
 
     /// Returns the SHA-256 over all events so far, in lower-case hex.

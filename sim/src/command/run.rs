@@ -3,6 +3,8 @@
 
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
 
 use anyhow::Context;
 use serde_json::Value;
@@ -13,12 +15,15 @@ use nethical_sim::plan::swarm::{Shape, draw_within};
 use nethical_sim::plan::{Net, Plan};
 use nethical_sim::run::Report;
 use nethical_sim::runner::{self, Done};
+use nethical_sim::trace::Trace;
 
 use crate::{Output, Show};
 
 /// Maximum number of violations printed in text output. Later violations are usually consequences
 /// of the earlier ones.
 const VIOLATIONS_SHOWN: usize = 20;
+/// Real time between two progress messages.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs a plan and prints its result. The exit code is 1 if there is a violation.
 ///
@@ -28,7 +33,14 @@ pub fn run(plan: &Plan, replay: &str, show: &Show) -> anyhow::Result<ExitCode> {
     if let Some(path) = &show.plan {
         write(path, &plan.to_json())?;
     }
-    let done = here(plan, show.trace.is_some() || show.html.is_some())?;
+
+    let trace = Trace::new(show.trace.is_some() || show.html.is_some());
+    let done = if show.output == Output::Text && show.log.is_none() {
+        with_progress(plan, &trace)?
+    } else {
+        here(plan, trace)?
+    };
+
     if let Some(path) = &show.trace {
         let lines: Vec<String> = done.events.iter().map(ToString::to_string).collect();
         write(path, &(lines.join("\n") + "\n"))?;
@@ -40,20 +52,43 @@ pub fn run(plan: &Plan, replay: &str, show: &Show) -> anyhow::Result<ExitCode> {
         Output::Json => println!("{}", serde_json::to_string_pretty(&done.report)?),
         Output::Text => print(plan, &done.report, done.cpu_ns),
     }
+    if let (Some(path), Output::Text) = (&show.html, show.output) {
+        println!("timeline: {}", path.display());
+    }
     Ok(ExitCode::from(u8::from(!done.report.violations.is_empty())))
 }
 
+/// Like [`here`], but prints the run's progress to standard error.
+fn with_progress(plan: &Plan, trace: &Trace) -> anyhow::Result<Done> {
+    let (running, finished) = mpsc::sync_channel::<()>(0);
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            while finished.recv_timeout(PROGRESS_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                let Some(now) = trace.try_latest() else { continue };
+                if now >= plan.length() {
+                    eprintln!("checking the results");
+                    return;
+                }
+                eprintln!("simulated {} of {} s", now.as_secs(), plan.length().as_secs());
+            }
+        });
+        let done = here(plan, trace.clone());
+        drop(running);
+        done
+    })
+}
+
 /// Seeds this process's source of randomness from the plan, and runs the plan in this process.
-fn here(plan: &Plan, keep: bool) -> anyhow::Result<Done> {
+fn here(plan: &Plan, trace: Trace) -> anyhow::Result<Done> {
     #[cfg(not(test))]
     crate::entropy::seed(plan.seed);
-    runner::execute_here(plan, keep)
+    runner::execute_here(plan, trace)
 }
 
 /// Reads a plan from standard input, runs it, and prints the result as JSON.
 pub fn one() -> anyhow::Result<ExitCode> {
     let plan = std::io::read_to_string(std::io::stdin()).context("reading a plan from the standard input")?;
-    let done = here(&Plan::from_json(&plan)?, false)?;
+    let done = here(&Plan::from_json(&plan)?, Trace::new(false))?;
     println!("{}", serde_json::to_string(&done)?);
     Ok(ExitCode::SUCCESS)
 }
