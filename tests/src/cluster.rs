@@ -25,8 +25,6 @@ const READY_WAIT: Duration = Duration::from_secs(90);
 /// Number of consecutive ports that are reserved for a cluster of up to ten nodes. Node k uses the
 /// offsets k (HTTP), 10 + k (QUIC) and 110 + k (peers).
 const CLUSTER_PORTS: u16 = 121;
-/// Offset of a port in the cluster's reserved range that no node uses.
-const SPARE_PORT: u16 = 8;
 
 /// Returns the path of the binary for tests and benchmarks. This is `NETHICAL_BIN` if that variable
 /// is set. Otherwise the workspace is built with the current profile.
@@ -88,6 +86,7 @@ pub struct Cluster {
     data: tempfile::TempDir,
     http_base: u16,
     quic_base: u16,
+    nodes: u16,
     /// Additional arguments for `nethical dev`.
     more: Vec<String>,
     /// Prevents other tests from using the ports, even while the nodes are stopped.
@@ -98,35 +97,48 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts three nodes on free ports. Each node has its own region, and each region has its own
-    /// home (set of partitions). In this layout, all agents of a tenant are in one partition.
-    pub fn start() -> anyhow::Result<Self> {
-        Self::start_with(|_| Vec::new())
+    /// Starts one node with one partition in the region `us-east-1`. This takes a sixth of the CPU
+    /// time of three nodes, so prefer it unless the test is about several nodes or regions.
+    pub fn start_one_node() -> anyhow::Result<Self> {
+        Self::start_nodes(1, &[])
     }
 
-    /// Like [`Cluster::start`], but passes additional arguments to `nethical dev`. The closure
-    /// `more` receives a reserved port that the cluster does not use, and returns the arguments.
-    pub fn start_with(more: impl FnOnce(u16) -> Vec<String>) -> anyhow::Result<Self> {
-        Self::start_in(Some(ClusterPermit::take()), more)
+    /// Starts three nodes. Each node has its own region, and each region has its own home (set of
+    /// partitions). In this layout, all agents of a tenant are in one partition.
+    pub fn start_three_nodes() -> anyhow::Result<Self> {
+        Self::start_nodes(3, &[])
     }
 
-    /// Starts three nodes in different zones of one region. Every tenant is spread over partitions
-    /// 2 to 13, whose leaders are distributed across all nodes.
+    /// Starts three nodes in different zones of `eu-west-1`. Every tenant is spread over all
+    /// partitions, whose ids start at 2 and whose leaders are distributed across the nodes.
+    pub fn start_three_nodes_in_zones(partitions: u32) -> anyhow::Result<Self> {
+        Self::start_nodes(3, &["--region=eu-west-1", &format!("--partitions={partitions}")])
+    }
+
+    /// Starts three nodes with twelve partitions, which is the layout for load tests.
     pub fn start_in_zones() -> anyhow::Result<Self> {
-        Self::start_with(in_zones)
+        Self::start_three_nodes_in_zones(12)
     }
 
-    /// Like [`Cluster::start_in_zones`], but does not wait for a [`ClusterPermit`].
-    pub(crate) fn start_beside_others() -> anyhow::Result<Self> {
-        Self::start_in(None, in_zones)
+    /// Starts `nodes` nodes, and passes additional arguments to `nethical dev`.
+    pub fn start_nodes(nodes: u16, arguments: &[&str]) -> anyhow::Result<Self> {
+        let mut cluster = Self::prepare(nodes, arguments)?;
+        cluster.run_dev()?;
+        Ok(cluster)
     }
 
-    fn start_in(turn: Option<ClusterPermit>, more: impl FnOnce(u16) -> Vec<String>) -> anyhow::Result<Self> {
+    /// Waits for a [`ClusterPermit`], and reserves ports and an empty directory.
+    /// [`Cluster::run_dev`] then starts the nodes.
+    pub fn prepare(nodes: u16, arguments: &[&str]) -> anyhow::Result<Self> {
+        Self::new(Some(ClusterPermit::take()), nodes, arguments)
+    }
+
+    /// Like [`Cluster::prepare`], but the caller supplies the permit, if any.
+    pub(crate) fn new(turn: Option<ClusterPermit>, nodes: u16, arguments: &[&str]) -> anyhow::Result<Self> {
         let data = tempfile::tempdir()?;
         let mut ports = Ports::default();
         let base = ports.reserve(CLUSTER_PORTS)?;
-        let more = more(base + SPARE_PORT);
-        let mut cluster = Self {
+        Ok(Self {
             _turn: turn,
             _ports: ports,
             dev: None,
@@ -134,10 +146,9 @@ impl Cluster {
             data,
             http_base: base,
             quic_base: base + 10,
-            more,
-        };
-        cluster.run_dev()?;
-        Ok(cluster)
+            nodes,
+            more: arguments.iter().copied().map(str::to_owned).collect(),
+        })
     }
 
     /// Starts or restarts the cluster in its directory, and waits until every node is ready.
@@ -148,6 +159,7 @@ impl Cluster {
         dev.args(["dev", "-o", "json", "--data"])
             .arg(self.data.path())
             .args(["--http-base", &self.http_base.to_string(), "--quic-base", &self.quic_base.to_string()])
+            .args(["--nodes", &self.nodes.to_string()])
             .args(&self.more)
             .stdout(File::create(&out_path)?)
             .stderr(File::create(&err_path)?);
@@ -166,9 +178,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the number of nodes that `nethical dev` starts: three, unless `--nodes=N` was given.
-    fn nodes(&self) -> u16 {
-        self.more.iter().find_map(|argument| argument.strip_prefix("--nodes=")?.parse().ok()).unwrap_or(3)
+    /// Returns the number of nodes that `nethical dev` starts.
+    pub fn nodes(&self) -> u16 {
+        self.nodes
     }
 
     /// Waits until a node is ready.
@@ -352,11 +364,6 @@ impl Drop for Cluster {
         }
         self.reap();
     }
-}
-
-/// Returns the arguments of `nethical dev` for [`Cluster::start_in_zones`].
-fn in_zones(_spare_port: u16) -> Vec<String> {
-    vec!["--region=eu-west-1".to_owned(), "--partitions=12".to_owned()]
 }
 
 /// Sleeps between two polls of another process.

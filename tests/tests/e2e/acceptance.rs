@@ -216,7 +216,7 @@ fn third_party_verifiers_accept_every_log_on_every_node_and_reject_tampering() {
     let directory = tempfile::tempdir().expect("a directory");
     let python = required_path("NETHICAL_PYTHON");
     let programs = [go_verifier(directory.path()), rust_verifier()];
-    let mut cluster = Cluster::start_in_zones().expect("a cluster");
+    let mut cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
     let verifiers = programs.map(|program| Verifier { program, token: cluster.token() });
     // Submit enough actions that some logs fill more than one Merkle tree tile, while other logs
     // stay within one tile.
@@ -271,7 +271,7 @@ fn third_party_clients_are_governed() {
 #[test]
 #[ignore = "needs NETHICAL_AGENTDOJO: a Python with agentdojo 0.1.35"]
 fn hijacked_agentdojo_tasks_are_stopped_and_benign_tasks_are_not() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let mut script = Command::new(required_path("NETHICAL_AGENTDOJO"));
     // Set a fixed Python hash seed, because some AgentDojo tools return sets, whose order depends
     // on that seed.

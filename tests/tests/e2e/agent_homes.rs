@@ -28,7 +28,7 @@ fn act(cluster: &Cluster, tenant: &str, agent: &str) -> Value {
 
 #[test]
 fn agents_cannot_be_assigned_another_home_after_they_have_acted_or_been_quarantined() {
-    let cluster = &Cluster::start().expect("a cluster");
+    let cluster = &Cluster::start_three_nodes().expect("a cluster");
     let tenant = "growing";
     assert_eq!(add_rule(cluster, tenant, "eu-*", "eu-west-1").0, 200);
     let us = act(cluster, tenant, "us-1");
@@ -46,7 +46,7 @@ fn agents_cannot_be_assigned_another_home_after_they_have_acted_or_been_quaranti
 
 #[test]
 fn an_api_key_assigns_a_home_to_its_agents_only_if_a_cluster_admin_creates_it() {
-    let cluster = &Cluster::start().expect("a cluster");
+    let cluster = &Cluster::start_three_nodes().expect("a cluster");
     let tenant = "keyholder";
     assert_eq!(add_rule(cluster, tenant, "eu-*", "eu-west-1").0, 200);
     let (_, admin) = run(cluster, "key create ann --role tenant-admin --tenant keyholder");

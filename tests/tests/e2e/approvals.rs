@@ -37,7 +37,7 @@ fn leader_of(cluster: &Cluster, group: u64) -> u16 {
 
 #[test]
 fn an_answer_after_an_erasure_does_not_store_its_reason() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let directory = tempfile::tempdir().expect("a directory");
     let bundle = directory.path().join("asks.cedar");
     std::fs::write(&bundle, ASKS).expect("written");
@@ -63,7 +63,7 @@ fn an_answer_after_an_erasure_does_not_store_its_reason() {
 
 #[test]
 fn an_answer_reaches_a_retry_on_any_node() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let directory = tempfile::tempdir().expect("a directory");
     let bundle = directory.path().join("asks.cedar");
     let activate = |text: &str| {
@@ -97,7 +97,7 @@ fn an_answer_reaches_a_retry_on_any_node() {
 #[tokio::test]
 #[ignore = "slow: waits for a failover"]
 async fn slow_an_approval_survives_its_leader_and_can_be_used_only_once() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let directory = tempfile::tempdir().expect("a directory");
     let bundle = directory.path().join("asks.cedar");
     std::fs::write(&bundle, ASKS).expect("written");

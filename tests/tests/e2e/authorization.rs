@@ -189,8 +189,8 @@ fn body_of(method: &str, path: &str) -> Value {
 
 #[test]
 fn every_operation_authorizes_every_role_and_tenant_as_listed_in_the_table() {
-    let settings = |_| ["--set".to_owned(), format!("listener.admin_token={ADMIN_TOKEN}")].to_vec();
-    let cluster = Cluster::start_with(settings).expect("a cluster");
+    let setting = format!("--set=listener.admin_token={ADMIN_TOKEN}");
+    let cluster = Cluster::start_nodes(3, &[&setting]).expect("a cluster");
     let mut api = Api { address: cluster.http(1).replace("http://", ""), decision: String::new() };
     for tenant in [OWN, "shop"] {
         api.administer("PUT", &format!("/v1/tenants/{tenant}"), &json!({ "home": "us-east-1" }));

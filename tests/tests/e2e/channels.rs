@@ -60,7 +60,7 @@ fn run(cluster: &Cluster, command_line: &str) -> Value {
 }
 
 fn cluster() -> Cluster {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let bundle = cluster.data().join("asks.cedar");
     std::fs::write(&bundle, POLICY).expect("written");
     run(&cluster, &format!("policy put {} --activate --force", bundle.display()));

@@ -79,9 +79,9 @@ fn start(url: &str, policy: &str, settings: &[&str]) -> Cluster {
     let url = format!("detector.url={url}");
     let mut all = vec![url.as_str(), "detector.timeout_ms=20000"];
     all.extend_from_slice(settings);
-    let mut args = vec!["--nodes=1".to_owned(), "--region=lab".to_owned()];
-    args.extend(all.iter().map(|setting| format!("--set={setting}")));
-    let cluster = Cluster::start_with(|_| args).expect("a cluster");
+    let mut args = vec!["--region=lab"];
+    args.extend(all.into_iter().flat_map(|setting| ["--set", setting]));
+    let cluster = Cluster::start_nodes(1, &args).expect("a cluster");
 
     let policy = format!("//@ base = \"none\"\n{policy}");
     let (status, answer) = cluster.send("PUT", 1, "/v1/policy?force=true", policy.as_bytes()).expect("an answer");

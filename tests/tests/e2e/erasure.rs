@@ -79,7 +79,7 @@ fn until_erased(cluster: &Cluster, node: u16, id: &Value) {
 #[test]
 #[ignore = "slow: waits for a dead node"]
 fn slow_no_node_returns_erased_records_and_the_erasure_waits_for_a_dead_node() {
-    let mut cluster = Cluster::start_in_zones().expect("a cluster");
+    let mut cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
     for node in 1..=3 {
         act(&cluster, node, "ann-bot", "maria");
         act(&cluster, node, "bob-bot", "maria");
@@ -164,7 +164,7 @@ fn a_deleted_tenant_gets_no_decisions_and_leaves_no_readable_data() {
 #[test]
 #[ignore = "slow: requests hundreds of erasures"]
 fn slow_erasures_are_closed_once_they_are_complete_and_stay_erased() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     act(&cluster, 1, "teller", "maria");
     act(&cluster, 1, "clerk", "ben");
     let first = erase(&cluster, 1, ["--person", "maria"]);

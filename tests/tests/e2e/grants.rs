@@ -41,7 +41,7 @@ fn activate(cluster: &Cluster, rules: &str) {
 
 #[test]
 fn a_grant_from_a_closed_prompt_covers_only_its_project_danger_and_object() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let hook = |name: &str| {
         let event = json!({
             "hook_event_name": name, "session_id": "first", "cwd": SHOP, "tool_name": "Bash",
@@ -95,7 +95,7 @@ fn a_grant_from_a_closed_prompt_covers_only_its_project_danger_and_object() {
 
 #[test]
 fn revoking_a_grant_leaves_no_approval_behind() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let read = || shell(&cluster, "coder", SHOP, "cat .env");
     let grant = always(&cluster, &read());
     assert_eq!(ok(&cluster, &["approval", "list"])["approvals"], json!([]));
@@ -107,7 +107,7 @@ fn revoking_a_grant_leaves_no_approval_behind() {
 
 #[test]
 fn a_refused_grant_approves_nothing() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let call = |number: usize| {
         let agent = format!("clerk-{number}");
         let action = json!({ "tenant": "default", "agent_id": agent, "kind": "tool_call", "name": "delete_reminder" });
@@ -127,7 +127,7 @@ fn a_refused_grant_approves_nothing() {
 
 #[test]
 fn a_grant_for_a_program_or_a_tool_does_not_spread() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let push = "git push --force origin topic";
     let verdict = |command: &str| shell(&cluster, "other", SHOP, command)["verdict"].take();
     always(&cluster, &shell(&cluster, "coder", SHOP, push));
@@ -160,7 +160,7 @@ fn a_grant_for_a_program_or_a_tool_does_not_spread() {
 
 #[test]
 fn a_revocation_names_the_grants_that_share_a_target() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let [narrow, wide, _unrelated] = ["cat web/.env", "cat web/.env db/.env", "cat jobs/.env"]
         .map(|command| always(&cluster, &shell(&cluster, "coder", SHOP, command)));
     let revoke = |grant: &str| ok(&cluster, &["approval", "revoke", grant])["overlapping"].to_string();
@@ -173,7 +173,7 @@ fn a_revocation_names_the_grants_that_share_a_target() {
 
 #[test]
 fn a_grant_closes_an_approval_that_was_approved_but_not_used() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let read = || shell(&cluster, "coder", SHOP, "cat .env");
     let asked = read();
     ok(&cluster, &["approval", "approve", asked["approval"]["id"].as_str().expect("an approval"), "--approver", "ann"]);
@@ -186,7 +186,7 @@ fn a_grant_closes_an_approval_that_was_approved_but_not_used() {
 
 #[test]
 fn a_grant_with_an_erased_scope_is_listed_as_such_and_can_be_revoked() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let grant = always(&cluster, &shell(&cluster, "retired", SHOP, "cat .env"));
     ok(&cluster, &["audit", "erase", "--tenant", "default", "--agent", "retired"]);
 
@@ -200,7 +200,7 @@ fn a_grant_with_an_erased_scope_is_listed_as_such_and_can_be_revoked() {
 
 #[test]
 fn the_reason_of_a_grant_is_erased_with_the_user_of_its_action() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let action = json!({
         "tenant": "default", "agent_id": "coder", "kind": "code_execution", "name": "Bash",
         "resource": { "type": "cwd", "id": SHOP }, "args": { "command": "cat .env" }, "context": { "user": "wren" },
@@ -217,7 +217,7 @@ fn the_reason_of_a_grant_is_erased_with_the_user_of_its_action() {
 
 #[test]
 fn a_listing_without_a_quorum_says_that_it_is_unavailable() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     always(&cluster, &shell(&cluster, "coder", SHOP, "cat .env"));
     for node in [2, 3] {
         cluster.kill(node).expect("it is killed");

@@ -48,7 +48,7 @@ fn misspelt() -> [(Value, Value, &'static str); 7] {
 
 #[test]
 fn a_hold_with_a_misspelt_target_is_refused_with_a_suggestion_in_every_scope() {
-    let cluster = Cluster::start_in_zones().expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
     act(&cluster, "booking-bot", "search_flights");
     for (typo, meant, nearest) in misspelt() {
         let (status, refused) = cluster.post(2, "/v1/holds", typo.to_string().as_bytes()).expect("an answer");
@@ -72,7 +72,7 @@ fn a_hold_with_a_misspelt_target_is_refused_with_a_suggestion_in_every_scope() {
 
 #[test]
 fn a_hold_on_a_target_that_has_not_appeared_yet_applies_once_it_appears() {
-    let cluster = Cluster::start_in_zones().expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
     act(&cluster, "booking-bot", "search_flights");
     let order = ["agent", "quarantine", "airline", "night-bot"];
     assert_eq!(cluster.cli(1, &order).expect("it runs").0, NOBODY);
@@ -91,7 +91,7 @@ fn a_hold_on_a_target_that_has_not_appeared_yet_applies_once_it_appears() {
 
 #[test]
 fn every_active_hold_is_listed_with_its_author_and_reason() {
-    let cluster = Cluster::start_in_zones().expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
     let ran = |args: &[&str]| {
         let (code, answer) = cluster.cli(1, args).expect("it runs");
         assert_eq!(code, 0, "{args:?}: {answer}");
@@ -136,7 +136,7 @@ fn every_active_hold_is_listed_with_its_author_and_reason() {
 
 #[test]
 fn a_tool_hold_covers_aliases_and_a_tool_result_taints_its_session() {
-    let cluster = Cluster::start_in_zones().expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
     let post = |path: &str, body: Value| cluster.post(2, path, body.to_string().as_bytes()).expect("an answer");
     let put = |aliases| cluster.cli(1, &["tenant", "put", "airline", "--tool-aliases", aliases]).expect("it runs").0;
     assert!(put("a=b,b=c") != 0 && put("a*=b") != 0 && put("find=search,seats=list_seats") == 0);

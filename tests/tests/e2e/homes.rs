@@ -55,7 +55,7 @@ fn nodes_of(cluster: &Cluster, home: &str) -> Vec<Value> {
 
 #[test]
 fn a_home_is_created_used_and_widened_and_invalid_settings_are_refused_with_a_reason() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let before = homes_when_whole(&cluster);
     until("the second line of the status", || run(&cluster, "status").1["survival"] == "survives any one region");
     for (line, fragment) in [
@@ -94,7 +94,7 @@ fn a_home_is_created_used_and_widened_and_invalid_settings_are_refused_with_a_re
 
 #[test]
 fn editing_the_residency_in_the_configuration_moves_nothing_and_causes_a_warning() {
-    let mut cluster = Cluster::start().expect("a cluster");
+    let mut cluster = Cluster::start_three_nodes().expect("a cluster");
     let before = (homes_when_whole(&cluster), nodes_of(&cluster, "eu-west-1"));
     cluster.kill(2).expect("it ends");
     let config = cluster.dir(2).join("config.toml");
@@ -116,8 +116,8 @@ fn editing_the_residency_in_the_configuration_moves_nothing_and_causes_a_warning
 
 #[test]
 fn a_us_node_that_joins_an_eu_cluster_gets_its_own_home_and_cannot_change_its_region() {
-    let arguments = ["--nodes=1", "--region=eu-west-1", "--set=home.residency=EU_GDPR"];
-    let cluster = Cluster::start_with(|_| arguments.map(str::to_owned).to_vec()).expect("a cluster");
+    let arguments = ["--region=eu-west-1", "--set=home.residency=EU_GDPR"];
+    let cluster = Cluster::start_nodes(1, &arguments).expect("a cluster");
     let dir = cluster.data().join("virginia");
     let mut ports = Ports::default();
     let arguments = join_arguments(&cluster, "us-east-1", &dir, &mut ports);
@@ -138,7 +138,7 @@ fn a_us_node_that_joins_an_eu_cluster_gets_its_own_home_and_cannot_change_its_re
 #[test]
 #[ignore = "slow: waits longer than the revocation bound"]
 fn slow_a_two_node_cluster_keeps_working_when_its_second_node_dies() {
-    let cluster = Cluster::start_with(|_| vec!["--nodes=2".to_owned()]).expect("a cluster");
+    let cluster = Cluster::start_nodes(2, &[]).expect("a cluster");
     succeed(&cluster, "tenant put shop --agent-home eu-*=eu-west-1");
     cluster.kill(2).expect("it ends");
     // Keep sending requests for 15 seconds. If node 1 had lost contact with the control group or
@@ -153,8 +153,8 @@ fn slow_a_two_node_cluster_keeps_working_when_its_second_node_dies() {
 #[test]
 #[ignore = "slow: waits for replicas to move"]
 fn slow_an_unreachable_node_is_replaced_automatically_and_gets_replicas_when_it_returns() {
-    let arguments = ["--nodes=4", "--region=eu-west-1", "--set=cluster.replace_after_s=3"];
-    let mut cluster = Cluster::start_with(|_| arguments.map(str::to_owned).to_vec()).expect("a cluster");
+    let arguments = ["--region=eu-west-1", "--set=cluster.replace_after_s=3"];
+    let mut cluster = Cluster::start_nodes(4, &arguments).expect("a cluster");
     let member = |cluster: &Cluster| cluster.get(1, "/v1/members").expect("the members")["members"][3].clone();
     assert!(member(&cluster)["replicas"].as_u64() > Some(0) && member(&cluster)["zone"] == "a");
     cluster.kill(4).expect("it ends");
@@ -219,7 +219,7 @@ fn slow_the_ten_region_files_start_as_one_cluster() {
 
 #[test]
 fn tenant_list_shows_the_redaction_that_the_home_enforces() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     succeed(&cluster, "tenant put shop");
     let homes = succeed(&cluster, "cluster home list");
     let home = homes["homes"][0]["name"].as_str().expect("a home");

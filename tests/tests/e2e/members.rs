@@ -48,7 +48,7 @@ pub fn join_arguments(cluster: &Cluster, region: &str, data: &Path, ports: &mut 
 #[ignore = "slow: waits for replicas to move"]
 fn slow_a_node_joins_receives_replicas_and_deletes_its_data_when_it_leaves() {
     // Use a non-default number of partitions, which the new node must learn from the cluster.
-    let cluster = Cluster::start_with(|_| vec!["--partitions=8".to_owned()]).expect("a cluster");
+    let cluster = Cluster::start_nodes(3, &["--partitions=8"]).expect("a cluster");
     let directory = tempfile::tempdir().expect("a directory");
     let dir = directory.path().join("n4");
     let mut ports = Ports::default();
@@ -107,7 +107,7 @@ fn slow_a_node_joins_receives_replicas_and_deletes_its_data_when_it_leaves() {
 #[test]
 #[ignore = "slow: waits for replicas to move"]
 fn slow_a_running_development_cluster_grows_moves_groups_and_shrinks() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let dev = |arguments: &[&str]| {
         let mut command = nethical();
         command.arg("dev").args(arguments).args(["--data", text(cluster.data()), "--wait", "3m", "-o", "json"]);
@@ -279,7 +279,7 @@ fn a_cluster_on_a_non_loopback_address_is_reachable_over_tls_with_the_settings_f
 
 #[test]
 fn a_task_supervisor_restarts_tasks_and_reports_unreachable_nodes() {
-    let mut cluster = Cluster::start().expect("a cluster");
+    let mut cluster = Cluster::start_three_nodes().expect("a cluster");
     let restart =
         |cluster: &Cluster, node, task| cluster.cli(1, &["node", "restart-task", node, task]).expect("it runs");
     let missing =
@@ -304,7 +304,7 @@ fn a_task_supervisor_restarts_tasks_and_reports_unreachable_nodes() {
 
 #[test]
 fn a_repeated_drain_is_refused_once_another_node_has_failed() {
-    let cluster = Cluster::start_in_zones().expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
     let drain = |option| cluster.cli(1, &["node", "drain", "3", option]).expect("it runs").0;
     until("the drain of node 3", || drain("--wait=1m") == 0);
 
@@ -314,7 +314,7 @@ fn a_repeated_drain_is_refused_once_another_node_has_failed() {
 
 #[test]
 fn a_hold_is_placed_through_the_first_endpoint_that_is_ready() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     // Like a frozen node, this listener accepts connections but never responds.
     let frozen = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let endpoints = format!("127.0.0.1:1,{},{}", frozen.local_addr().expect("an address"), cluster.http(2));

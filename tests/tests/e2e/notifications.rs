@@ -86,7 +86,7 @@ fn leader_of(cluster: &Cluster, approval: &str) -> u16 {
 fn approvers_are_notified_immediately_and_no_event_is_lost_in_a_failover() {
     let directory = tempfile::tempdir().expect("a directory");
     let receivers = Receivers::start(directory.path());
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let ports = receivers.wait_for("ports", WAIT, |_| true);
     let bundle = directory.path().join("asks.cedar");
     std::fs::write(&bundle, POLICY).expect("written");

@@ -29,7 +29,7 @@ quic = "127.0.0.1:3"
 #[test]
 #[ignore = "slow: starts a node many times"]
 fn slow_a_node_whose_configuration_contradicts_its_data_refuses_to_start_without_affecting_others() {
-    let mut cluster = Cluster::start().expect("a cluster");
+    let mut cluster = Cluster::start_three_nodes().expect("a cluster");
     let output = cluster.stop_node(2).expect("an orderly stop");
     assert!(output.contains("exit status: 0"), "{output}");
 
@@ -70,7 +70,7 @@ fn signed(cluster: &Cluster, node: u16, group: u64) -> Option<u64> {
 
 #[test]
 fn a_graceful_shutdown_covers_every_entry_with_a_signed_checkpoint() {
-    let mut cluster = Cluster::start_in_zones().expect("a cluster");
+    let mut cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
     for agent in 0..40 {
         let action = format!(r#"{{"tenant":"t","agent_id":"a{agent}","kind":"message","name":"reply","args":{{}}}}"#);
         let (status, answer) = cluster.post(1, "/v1/decisions", action.as_bytes()).expect("an answer");
@@ -95,7 +95,7 @@ fn a_graceful_shutdown_covers_every_entry_with_a_signed_checkpoint() {
 
 #[test]
 fn log_files_are_plain_text_and_every_metric_has_help_text() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let log = std::fs::read_to_string(cluster.dir(1).join("log")).expect("its log");
     assert!(log.contains("listeners are open") && !log.contains('\u{1b}'), "{log}");
     let metrics = cluster.get(1, "/metrics").expect("metrics");
@@ -142,7 +142,7 @@ fn all_named(cluster: &Cluster, node: u16) -> Value {
 #[test]
 #[ignore = "slow: waits for a failover"]
 fn slow_agents_of_all_partitions_are_listed_by_name_even_after_a_failover() {
-    let cluster = Cluster::start_in_zones().expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
     let mut known: Vec<String> = (0..BENIGN_AGENTS).map(|number| format!("bot-{number:02}")).collect();
     known.iter().for_each(|agent| act(&cluster, agent, "ls"));
     (0..3).for_each(|_| act(&cluster, "wild-bot", "rm -rf / --no-preserve-root"));
@@ -196,7 +196,7 @@ fn awaited_status(cluster: &Cluster, exit: i32, summary: &str) -> Value {
 #[test]
 #[ignore = "slow: waits for the loss of a quorum"]
 fn slow_without_a_quorum_status_and_metrics_report_that_no_decisions_can_be_made() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     awaited_status(&cluster, 0, "All agents are being governed");
     cluster.kill(2).expect("node 2 is dead");
     cluster.kill(3).expect("node 3 is dead");

@@ -24,8 +24,8 @@ fn numbers(list: &Value) -> Vec<u64> {
 
 /// Sends `signal` to the two followers of a partition, and checks the reads of a third node.
 fn reads_are_partial_and_quick(signal: Signal) {
-    let arguments = ["--nodes=5", "--region=eu-west-1", "--partitions=6"];
-    let cluster = Cluster::start_with(|_| arguments.map(str::to_owned).into()).expect("a cluster");
+    let arguments = ["--region=eu-west-1", "--partitions=6"];
+    let cluster = Cluster::start_nodes(5, &arguments).expect("a cluster");
     ok(&cluster, "tenant put depot");
     ok(&cluster, "limit set depot fuel --budget 900 --unit usd --window month --key tenant");
     for number in 0..AGENTS {

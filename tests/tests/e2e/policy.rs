@@ -43,7 +43,7 @@ fn state_of(list: &Value, digest: &Value) -> String {
 
 #[tokio::test]
 async fn a_bundle_is_validated_stored_shadowed_replayed_activated_and_rolled_back() {
-    let cluster = Cluster::start_in_zones().expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
     let directory = tempfile::tempdir().expect("a directory");
     let allows = file(directory.path(), "a.cedar", ALLOWS);
     let blocks = file(directory.path(), "b.cedar", BLOCKS_REFUNDS);
@@ -104,7 +104,7 @@ async fn a_bundle_is_validated_stored_shadowed_replayed_activated_and_rolled_bac
 
 #[tokio::test]
 async fn a_tenants_bundle_applies_only_to_that_tenant_and_cannot_override_a_cluster_forbid() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let put = |target: &str, text: &str| {
         let (status, answer) = cluster.send("PUT", 2, target, text.as_bytes()).expect("an answer");
         assert_eq!(status, 200, "{answer}");
@@ -132,7 +132,7 @@ async fn a_tenants_bundle_applies_only_to_that_tenant_and_cannot_override_a_clus
 
 #[tokio::test]
 async fn a_bundle_that_blocks_most_allowed_actions_needs_force_but_a_rollback_does_not() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let put = |target: &str, text: &str| cluster.send("PUT", 1, target, text.as_bytes()).expect("an answer");
     put("/v1/policy?force=true", ALLOWS);
     let (_, first) = put("/v1/policy", ALLOWS);
@@ -163,7 +163,7 @@ async fn a_bundle_that_blocks_most_allowed_actions_needs_force_but_a_rollback_do
 
 #[test]
 fn a_rollback_names_the_active_bundle_and_the_target_of_another_rollback() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let [old, new] = [ALLOWS, BLOCKS_REFUNDS].map(|text| {
         assert_eq!(cluster.send("PUT", 2, "/v1/policy?force=true", text.as_bytes()).expect("an answer").0, 200);
         ok(&cluster, &["policy", "show"])["digest"].as_str().expect("a digest")[..12].to_owned()
@@ -197,7 +197,7 @@ fn blocked(cluster: &Cluster, name: &str, canary: &Value, active: &Value) -> Vec
 #[tokio::test]
 #[ignore = "slow: rolls out many revisions"]
 async fn slow_a_canary_decides_for_the_same_agents_everywhere_and_is_widened_ended_and_promoted() {
-    let cluster = Cluster::start_in_zones().expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
     let directory = tempfile::tempdir().expect("a directory");
     let path = |name, text| file(directory.path(), name, text).display().to_string();
     ok(&cluster, &["policy", "put", &path("a.cedar", ALLOWS), "--activate", "--force"]);

@@ -157,7 +157,7 @@ async fn work(client: Client, worker: usize, load: Arc<Load>) -> Vec<ClientRespo
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killing_a_leader_under_load_loses_and_repeats_nothing() {
-    let mut cluster = Cluster::start_in_zones().expect("a cluster");
+    let mut cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
     let victim = cluster.busiest_leader(1).expect("a leader");
     let load = Arc::new(Load::default());
     let nodes: Vec<u16> = [1, 2, 3].into_iter().filter(|node| *node != victim).chain([victim]).collect();
@@ -189,7 +189,7 @@ async fn killing_a_leader_under_load_loses_and_repeats_nothing() {
 
 #[tokio::test]
 async fn all_nodes_killed_and_restarted_keep_all_state_even_without_the_local_index() {
-    let mut cluster = Cluster::start_in_zones().expect("a cluster");
+    let mut cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
     let client = cluster.client(Protocol::Http, &[1, 2, 3]).expect("a client");
     let answers = client.decide((0..100).map(|n| action("bank", &format!("a{}", n % 10), "pay", "x")).collect()).await;
     let responses: Vec<ClientResponse> = answers.iter().filter_map(ClientResponse::of).collect();
@@ -228,7 +228,7 @@ async fn all_nodes_killed_and_restarted_keep_all_state_even_without_the_local_in
 #[tokio::test]
 #[ignore = "slow: waits for a node to recover"]
 async fn slow_a_node_that_lost_its_disk_rejoins_as_a_new_incarnation_and_recovers_all_records() {
-    let mut cluster = Cluster::start_in_zones().expect("a cluster");
+    let mut cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
     let client = cluster.client(Protocol::Http, &[1, 3]).expect("a client");
     let decide = |round: usize| {
         client.decide((0..120).map(|n| action("t", &format!("a{n}"), "search", &format!("{round}"))).collect())
@@ -266,7 +266,7 @@ async fn an_exhausted_budget_never_admits_more_through_any_node() {
 #[tokio::test]
 #[ignore = "slow: starts and stops its own cluster"]
 async fn slow_a_flipped_byte_in_a_stored_record_is_detected_and_located() {
-    let mut cluster = Cluster::start_in_zones().expect("a cluster");
+    let mut cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
     let client = cluster.client(Protocol::Http, &[1]).expect("a client");
     let answers = client.decide((0..200).map(|n| action("t", &format!("a{n}"), "search", "x")).collect()).await;
     assert!(answers.iter().all(|answer| answer.result.is_ok()));
@@ -352,7 +352,7 @@ fn action_line() -> String {
 #[tokio::test]
 #[ignore = "slow: waits for the loss of a quorum"]
 async fn slow_without_a_quorum_a_node_refuses_within_its_deadline() {
-    let cluster = Cluster::start_in_zones().expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
     let (status, _) = cluster.post(1, "/v1/decisions", action_line().as_bytes()).expect("an answer");
     assert_eq!(status, 200);
     cluster.kill(2).expect("kill");

@@ -35,7 +35,7 @@ fn run(cluster: &Cluster, args: &[&str]) -> Value {
 
 /// Starts a cluster with the homes and tenants of [`RESIDENTS`], and the tenant `free`.
 fn cluster() -> Cluster {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let status = cluster.get(OUTSIDE, "/v1/status").expect("a status");
     for (home, node) in RESIDENTS {
         let region = status["nodes"][usize::from(node) - 1]["region"].as_str().expect("a region");

@@ -16,8 +16,7 @@ fn assert_decides(cluster: &Cluster, node: u16) {
 #[test]
 fn clusters_of_one_two_and_three_nodes_are_ready_after_a_shutdown_and_after_a_crash() {
     for nodes in 1..=3 {
-        let arguments = |_| vec![format!("--nodes={nodes}"), "--partitions=3".to_owned()];
-        let mut cluster = Cluster::start_with(arguments).expect("a cluster");
+        let mut cluster = Cluster::start_nodes(nodes, &["--partitions=3"]).expect("a cluster");
         assert_decides(&cluster, nodes);
         cluster.stop().expect("it stops");
         cluster.run_dev().expect("it is ready after a shutdown");
@@ -30,8 +29,7 @@ fn clusters_of_one_two_and_three_nodes_are_ready_after_a_shutdown_and_after_a_cr
 
 #[test]
 fn an_idle_group_does_not_write_its_snapshot_again() {
-    let cluster =
-        Cluster::start_with(|_| vec!["--nodes=1".to_owned(), "--partitions=1".to_owned()]).expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     // Write a small number of large entries. After a snapshot, the log retains some of them, and
     // their total size is above the threshold for taking a snapshot. These retained entries must
     // not trigger another snapshot.
@@ -93,7 +91,7 @@ fn change_rules(cluster: &Cluster, turn: usize) {
 #[ignore = "slow: makes many large changes, restarts the cluster and adds a node"]
 fn slow_nodes_restart_and_join_after_many_large_configuration_changes() {
     let rounds: usize = std::env::var("NETHICAL_TEST_ROUNDS").map_or(30, |text| text.parse().expect("a number"));
-    let mut cluster = Cluster::start_with(|_| vec!["--partitions=3".to_owned()]).expect("a cluster");
+    let mut cluster = Cluster::start_nodes(3, &["--partitions=3"]).expect("a cluster");
     (0..rounds).for_each(|turn| change_rules(&cluster, turn));
     let limits = cluster.get(1, "/v1/limits").expect("the limits");
 
@@ -117,14 +115,14 @@ fn slow_nodes_restart_and_join_after_many_large_configuration_changes() {
 
 #[test]
 fn a_node_that_crashes_during_its_first_start_creates_its_remaining_groups() {
-    let arguments = ["--nodes=1", "--partitions=64"];
-    let mut cluster = Cluster::start_with(|_| arguments.map(str::to_owned).to_vec()).expect("a cluster");
+    let arguments = ["--partitions=64"];
+    let mut cluster = Cluster::start_nodes(1, &arguments).expect("a cluster");
     cluster.stop().expect("it stops");
     std::fs::remove_dir_all(cluster.data()).and_then(|()| std::fs::create_dir(cluster.data())).expect("it is empty");
     let port: u16 = cluster.http(1).rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port");
     let mut command = nethical();
     command
-        .args(["dev", "--data"])
+        .args(["dev", "--nodes=1", "--data"])
         .arg(cluster.data())
         .args(["--http-base", &(port - 1).to_string(), "--quic-base", &(port + 9).to_string()])
         .args(arguments);

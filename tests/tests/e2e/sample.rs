@@ -5,7 +5,7 @@ use nethical_tests::cluster::Cluster;
 #[test]
 #[ignore = "slow: records four weeks of sample activity"]
 fn slow_the_sample_has_spending_on_many_days_and_its_audit_trail_verifies() {
-    let cluster = Cluster::start_with(|_| vec!["--sample".to_owned()]).expect("a cluster");
+    let cluster = Cluster::start_nodes(3, &["--sample"]).expect("a cluster");
     assert!(!cluster.data().join("clock-behind").exists(), "the clock has reached the present");
 
     let stats = cluster.get(1, "/v1/stats?tenant=maple-shop&step=day").expect("statistics");

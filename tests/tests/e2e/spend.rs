@@ -18,7 +18,7 @@ fn ok(cluster: &Cluster, command_line: &str) -> Value {
 #[test]
 #[ignore = "needs NETHICAL_AGENTDOJO: a Python with openai"]
 fn forty_agents_share_five_dollars_and_all_totals_agree() {
-    let cluster = Cluster::start_in_zones().expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
     ok(&cluster, "tenant put shop");
     ok(&cluster, "limit price set oracle --input 2.5 --output 10 --cache-read 1.25");
     ok(&cluster, "limit set shop models --budget 5 --unit usd --window 3650d --key tenant --hard-cap");
@@ -46,7 +46,7 @@ fn forty_agents_share_five_dollars_and_all_totals_agree() {
 
 #[test]
 fn the_csv_has_one_row_per_model_call_and_adds_up_to_the_statistics() {
-    let cluster = &Cluster::start_with(|_| vec!["--nodes=1".to_owned()]).expect("a cluster");
+    let cluster = &Cluster::start_one_node().expect("a cluster");
     ok(cluster, "tenant put ledgers --timezone Asia/Tokyo");
     ok(cluster, "limit price set ledger-model --input 2 --output 8");
     let post = |path: &str, body: &Value| cluster.post(1, path, body.to_string().as_bytes()).expect("an answer");

@@ -67,7 +67,7 @@ fn grow(cluster: &Cluster, region: &str) -> bool {
 #[test]
 #[ignore = "slow: waits for slots to move"]
 fn slow_agents_keep_their_counters_holds_requests_and_names_while_their_partition_splits() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
     let region = cli(&cluster, &["node", "list"])["members"][0]["region"].as_str().expect("a region").to_owned();
     cli(&cluster, &["tenant", "put", "t"]);
     cli(&cluster, &["limit", "set", "t", "own", "--lifetime", "1000000", "--key", "agent"]);

@@ -94,7 +94,7 @@ async fn decide(client: &Client, count: usize) -> BTreeSet<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: waits for a failover"]
 async fn slow_a_tail_streams_every_decision_once_across_a_node_crash_and_resumes_on_another_node() {
-    let mut cluster = Cluster::start_in_zones().expect("a cluster");
+    let mut cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
     let client = cluster.client(Protocol::Http, &[2, 3]).expect("a client");
     decide(&client, 20).await;
     let mut tail = Tail::start(&cluster, 1, &[]).await;

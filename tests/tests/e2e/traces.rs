@@ -78,7 +78,7 @@ fn path(spans: &[Span], span: &Span) -> String {
 #[test]
 fn a_trace_follows_a_decision_from_the_listener_to_the_leader_and_back() {
     let (url, arriving) = collector();
-    let mut cluster = Cluster::start().expect("a cluster");
+    let mut cluster = Cluster::start_three_nodes().expect("a cluster");
     for node in 1..=3 {
         let file = cluster.dir(node).join("config.toml");
         let settings = std::fs::read_to_string(&file).expect("its settings");

@@ -30,7 +30,7 @@ fn act(cluster: &Cluster) -> Vec<Value> {
 
 #[test]
 fn the_reported_usage_of_a_shared_limit_includes_all_partitions() {
-    let cluster = Cluster::start_in_zones().expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
     assert_eq!(cluster.cli(1, &["tenant", "put", "t"]).expect("it runs").0, 0);
     let budget = ["--budget", "1000", "--window", "315360000"];
     for key in ["tenant", "cluster", "cohort"] {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
+use nethical_launcher::ports::Ports;
 use nethical_launcher::process::Process;
 use nethical_tests::cluster::{Cluster, nethical, pause, spawn_quietly};
 
@@ -88,12 +89,10 @@ fn slow_a_witness_keeps_its_state_across_a_crash_and_detects_a_rolled_back_clust
     let directory = tempfile::tempdir().expect("a directory");
     let data = directory.path().join("witness");
     let vkey = key(&data);
-    let mut port = 0;
-    let mut cluster = Cluster::start_with(|spare| {
-        port = spare;
-        vec!["--witness".to_owned(), format!("http://127.0.0.1:{spare} {vkey}")]
-    })
-    .expect("a cluster");
+    let mut ports = Ports::default();
+    let port = ports.reserve(1).expect("a free port");
+    let mut cluster =
+        Cluster::start_nodes(3, &["--witness", &format!("http://127.0.0.1:{port} {vkey}")]).expect("a cluster");
     let (_, logs) = cluster.cli(1, &["audit", "key", "vkey", "--cluster"]).expect("it runs");
     let log = logs[0].as_str().expect("the cluster log's key").to_owned();
     decide(&cluster, 1, "a");
