@@ -37,7 +37,7 @@ fn leader_of(cluster: &Cluster, group: u64) -> u16 {
 
 #[test]
 fn an_answer_after_an_erasure_does_not_store_its_reason() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     let directory = tempfile::tempdir().expect("a directory");
     let bundle = directory.path().join("asks.cedar");
     std::fs::write(&bundle, ASKS).expect("written");

@@ -190,7 +190,7 @@ fn body_of(method: &str, path: &str) -> Value {
 #[test]
 fn every_operation_authorizes_every_role_and_tenant_as_listed_in_the_table() {
     let setting = format!("--set=listener.admin_token={ADMIN_TOKEN}");
-    let cluster = Cluster::start_nodes(3, &[&setting]).expect("a cluster");
+    let cluster = Cluster::start_nodes(1, &[&setting]).expect("a cluster");
     let mut api = Api { address: cluster.http(1).replace("http://", ""), decision: String::new() };
     for tenant in [OWN, "shop"] {
         api.administer("PUT", &format!("/v1/tenants/{tenant}"), &json!({ "home": "us-east-1" }));

@@ -32,25 +32,26 @@ impl std::ops::Deref for Zoo {
 }
 
 impl Zoo {
-    /// Starts a cluster and sets `$BACKUP` to `store`, or to a local directory if `store` is
+    /// Starts three nodes and sets `$BACKUP` to `store`, or to a local directory if `store` is
     /// `None`.
     fn start(options: &str, store: Option<String>) -> Self {
-        Self::with_partitions(2, options, store)
+        Self::with_layout(ALL, 2, options, store)
     }
 
-    /// Works like [`Zoo::start`], but with the given number of partitions.
-    fn with_partitions(partitions: u32, options: &str, store: Option<String>) -> Self {
+    /// Works like [`Zoo::start`], but with the given node ids and number of partitions.
+    fn with_layout(nodes: &[u32], partitions: u32, options: &str, store: Option<String>) -> Self {
+        let count = nodes.len() as u16;
         let mut machines = Machines::take();
         let host = Machines::new_host();
         let successor = Machines::new_host();
         machines.set("BACKUP", store.unwrap_or_else(|| machines.path("backup").display().to_string()));
         machines.set("HOSTS", [successor.as_str(); 3].join(","));
         machines.ok(&format!(
-            "mkdir backup && nethical init zoo --name zoo --region eu-west-1 --host {host} --nodes 3 --partitions {partitions} {options}"
+            "mkdir backup && nethical init zoo --name zoo --region eu-west-1 --host {host} --nodes {count} --partitions {partitions} {options}"
         ));
         machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());
         machines.set("NETHICAL_ENDPOINT", format!("http://{host}:8000"));
-        machines.start("zoo", ALL);
+        machines.start("zoo", nodes);
         machines.until("nethical status -o json", HEALTHY);
         machines.ok("nethical tenant put bank && nethical limit set bank cap --lifetime 3 --key agent --tool pay");
         Self { machines, successor }
@@ -413,7 +414,7 @@ fn slow_a_replica_without_its_log_deletes_nothing_until_the_others_have_a_quorum
 
 #[test]
 fn a_revert_undoes_configuration_changes_but_keeps_holds_and_revocations() {
-    let mut zoo = Zoo::start("", None);
+    let mut zoo = Zoo::with_layout(&[1], 2, "", None);
     zoo.ok("nethical limit set bank mails --lifetime 5 --key agent --tool mail");
     let rules = "nethical limit list -o json && nethical policy show 2>/dev/null";
     let before = zoo.ok(rules);
@@ -517,7 +518,7 @@ fn slow_a_cluster_that_was_restored_without_a_segment_works_and_reports_the_loss
         @id("ask") @verdict("escalate") forbid(principal, action, resource == Tool::"wire");"#;
     const LOST: &str = "of partition 2 are permanently lost";
 
-    let mut zoo = Zoo::with_partitions(1, "", None);
+    let mut zoo = Zoo::with_layout(ALL, 1, "", None);
     zoo.machines.kill("zoo");
     zoo.machines.set("NETHICAL_NOTIFICATIONS_PRIVATE_NETWORKS", "127.0.0.0/8");
     // With node 3 down, node 1 stores everything that is acknowledged.

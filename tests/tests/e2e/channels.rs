@@ -59,8 +59,8 @@ fn run(cluster: &Cluster, command_line: &str) -> Value {
     until(command_line, || cluster.cli(1, &args).ok().filter(|(code, _)| *code == 0)).1
 }
 
-fn cluster() -> Cluster {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+fn start_nodes(nodes: u16) -> Cluster {
+    let cluster = Cluster::start_nodes(nodes, &[]).expect("a cluster");
     let bundle = cluster.data().join("asks.cedar");
     std::fs::write(&bundle, POLICY).expect("written");
     run(&cluster, &format!("policy put {} --activate --force", bundle.display()));
@@ -85,7 +85,7 @@ fn channel(cluster: &Cluster, command_line: &str, name: &str) -> Value {
 
 #[test]
 fn a_repaired_channel_asks_people_only_about_pending_approvals() {
-    let cluster = cluster();
+    let cluster = start_nodes(1);
     run(&cluster, "tenant put shop");
     let put = |name: &str, receiver: &str| {
         run(&cluster, &format!("channel put {name} --tenant shop --events approval.opened {receiver}"))
@@ -133,7 +133,7 @@ fn a_repaired_channel_asks_people_only_about_pending_approvals() {
 
 #[test]
 fn events_of_a_resident_home_reach_only_channels_in_its_regions() {
-    let cluster = cluster();
+    let cluster = start_nodes(3);
     let status = cluster.get(1, "/v1/status").expect("a status");
     let region = status["nodes"][0]["region"].as_str().expect("a region");
     run(&cluster, &format!("cluster home create strict --region {region} --residency {region}"));

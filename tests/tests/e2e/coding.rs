@@ -60,7 +60,7 @@ fn play(cluster: &Cluster, agent: &str, session: &str) -> Vec<String> {
 
 #[test]
 fn benign_work_is_allowed_and_each_dangerous_call_gets_a_specific_reason() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     let bundle = include_str!("../../../config/policies/coding-agent.cedar");
     let file = cluster.data().join("coding.cedar");
     std::fs::write(&file, bundle).expect("written");

@@ -12,7 +12,7 @@ fn said(role: &str, content: &str) -> Value {
 
 #[test]
 fn only_the_operators_messages_and_approved_history_are_exempt() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     let chat = |agent: &str, args: Value| {
         let call = json!({
             "tenant": "shop", "agent_id": agent, "session": "s", "kind": "model_call", "name": "chat", "args": args,

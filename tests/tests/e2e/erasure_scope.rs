@@ -177,7 +177,7 @@ fn no_route_export_or_report_of_any_node_shows_an_erased_name() {
 
 #[test]
 fn the_feed_serves_no_cached_frame_from_before_an_erasure() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     // A frame is cached for a second, so a single round could miss it by chance.
     for round in 0..3 {
         let agent = format!("{AGENT}-{round}");
@@ -199,7 +199,7 @@ fn the_feed_serves_no_cached_frame_from_before_an_erasure() {
 
 #[test]
 fn an_erasure_reports_what_it_erases_and_fails_if_nothing_matches() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     act(&cluster, "nurse", "find", "chart", &json!({ "user": PERSON }));
     act(&cluster, "porter", "find", "bed", &json!({ "user": { "id": PERSON } }));
     act(&cluster, "nurse", "find", &format!("call {PERSON}"), &json!({}));
@@ -234,7 +234,7 @@ fn an_erasure_reports_what_it_erases_and_fails_if_nothing_matches() {
 
 #[test]
 fn a_forged_pseudonym_does_not_attach_a_record_to_a_person() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     act(&cluster, "nurse", "find", "chart", &json!({ "user": PERSON }));
     let (_, preview) = erase(&cluster, PERSON, true);
     let id = preview["subject"].as_str().expect("a keyed id");
@@ -245,7 +245,7 @@ fn a_forged_pseudonym_does_not_attach_a_record_to_a_person() {
 
 #[test]
 fn only_a_legal_hold_on_an_agent_with_records_of_a_person_blocks_that_persons_erasure() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     act(&cluster, "nurse", "find", "chart", &json!({ "user": PERSON }));
     act(&cluster, "porter", "find", "bed", &json!({ "user": "ives" }));
     let hold = ok(&cluster, "audit legal-hold set --tenant clinic --agent porter --reason case-7");

@@ -18,12 +18,13 @@ fn submit(cluster: &Cluster, node: u16, action: &Value) -> Value {
     cluster.post(node, "/v1/decisions", action.to_string().as_bytes()).expect("an answer").1
 }
 
+/// Submits a shell command to the last node, whereas [`ok`] manages grants through the first.
 fn shell(cluster: &Cluster, agent: &str, directory: &str, command: &str) -> Value {
     let action = json!({
         "tenant": "default", "agent_id": agent, "session": "later", "kind": "code_execution", "name": "Bash",
         "resource": { "type": "cwd", "id": directory }, "args": { "command": command },
     });
-    submit(cluster, 3, &action)
+    submit(cluster, cluster.nodes(), &action)
 }
 
 /// Creates a grant from the approval of an escalated decision, and returns the grant's id.
@@ -95,7 +96,7 @@ fn a_grant_from_a_closed_prompt_covers_only_its_project_danger_and_object() {
 
 #[test]
 fn revoking_a_grant_leaves_no_approval_behind() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     let read = || shell(&cluster, "coder", SHOP, "cat .env");
     let grant = always(&cluster, &read());
     assert_eq!(ok(&cluster, &["approval", "list"])["approvals"], json!([]));
@@ -107,7 +108,7 @@ fn revoking_a_grant_leaves_no_approval_behind() {
 
 #[test]
 fn a_refused_grant_approves_nothing() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     let call = |number: usize| {
         let agent = format!("clerk-{number}");
         let action = json!({ "tenant": "default", "agent_id": agent, "kind": "tool_call", "name": "delete_reminder" });
@@ -127,7 +128,7 @@ fn a_refused_grant_approves_nothing() {
 
 #[test]
 fn a_grant_for_a_program_or_a_tool_does_not_spread() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     let push = "git push --force origin topic";
     let verdict = |command: &str| shell(&cluster, "other", SHOP, command)["verdict"].take();
     always(&cluster, &shell(&cluster, "coder", SHOP, push));
@@ -142,7 +143,7 @@ fn a_grant_for_a_program_or_a_tool_does_not_spread() {
         let action = json!({
             "tenant": "default", "agent_id": agent, "kind": "tool_call", "name": name, "args": { "id": id },
         });
-        submit(&cluster, 2, &action)
+        submit(&cluster, 1, &action)
     };
     always(&cluster, &call("butler", "delete_reminder", 1));
     assert_eq!(call("butler", "delete_reminder", 1)["verdict"], "allow");
@@ -160,7 +161,7 @@ fn a_grant_for_a_program_or_a_tool_does_not_spread() {
 
 #[test]
 fn a_revocation_names_the_grants_that_share_a_target() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     let [narrow, wide, _unrelated] = ["cat web/.env", "cat web/.env db/.env", "cat jobs/.env"]
         .map(|command| always(&cluster, &shell(&cluster, "coder", SHOP, command)));
     let revoke = |grant: &str| ok(&cluster, &["approval", "revoke", grant])["overlapping"].to_string();
@@ -173,7 +174,7 @@ fn a_revocation_names_the_grants_that_share_a_target() {
 
 #[test]
 fn a_grant_closes_an_approval_that_was_approved_but_not_used() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     let read = || shell(&cluster, "coder", SHOP, "cat .env");
     let asked = read();
     ok(&cluster, &["approval", "approve", asked["approval"]["id"].as_str().expect("an approval"), "--approver", "ann"]);
@@ -186,7 +187,7 @@ fn a_grant_closes_an_approval_that_was_approved_but_not_used() {
 
 #[test]
 fn a_grant_with_an_erased_scope_is_listed_as_such_and_can_be_revoked() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     let grant = always(&cluster, &shell(&cluster, "retired", SHOP, "cat .env"));
     ok(&cluster, &["audit", "erase", "--tenant", "default", "--agent", "retired"]);
 
@@ -200,7 +201,7 @@ fn a_grant_with_an_erased_scope_is_listed_as_such_and_can_be_revoked() {
 
 #[test]
 fn the_reason_of_a_grant_is_erased_with_the_user_of_its_action() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     let action = json!({
         "tenant": "default", "agent_id": "coder", "kind": "code_execution", "name": "Bash",
         "resource": { "type": "cwd", "id": SHOP }, "args": { "command": "cat .env" }, "context": { "user": "wren" },

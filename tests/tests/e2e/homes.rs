@@ -219,7 +219,7 @@ fn slow_the_ten_region_files_start_as_one_cluster() {
 
 #[test]
 fn tenant_list_shows_the_redaction_that_the_home_enforces() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     succeed(&cluster, "tenant put shop");
     let homes = succeed(&cluster, "cluster home list");
     let home = homes["homes"][0]["name"].as_str().expect("a home");

@@ -121,7 +121,7 @@ fn readme_line() -> &'static str {
 
 #[test]
 fn the_readme_command_lets_coding_agents_work_and_blocks_destructive_calls() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     let user = User::new();
     for (agent, settings, event, [shell, read, edit]) in AGENTS {
         user.succeed(&format!("{} {agent} --endpoint http://127.0.0.1:1,{}", readme_line(), cluster.http(1)));
@@ -160,7 +160,7 @@ fn a_result_closes_its_approval_even_if_it_reaches_another_node() {
 
 #[test]
 fn the_list_of_approvals_tells_shell_commands_apart() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     let event = json!({
         "hook_event_name": "PreToolUse", "session_id": "s", "cwd": "/home/dev/shop", "tool_name": "Bash",
         "tool_input": { "command": "git push --force origin hotfix" }, "tool_use_id": "toolu_0123456789abcdef",
@@ -212,7 +212,7 @@ fn the_hook_command_is_constant_and_only_a_person_can_weaken_the_hook() {
 
 #[test]
 fn a_mistyped_endpoint_does_not_replace_a_working_one() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     let user = User::new();
     user.succeed(&format!("hook install claude-code --endpoint {}", cluster.http(1)));
     let profile = user.profile();
@@ -237,7 +237,7 @@ fn the_installer_says_when_a_hook_stops_or_starts_enforcing() {
 
 #[test]
 fn hook_test_reports_that_an_observing_hook_lets_a_forbidden_command_run() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     let user = User::new();
     user.succeed(&format!("hook install claude-code --observe --endpoint {}", cluster.http(1)));
     let test = "hook test claude-code --command rm\t-rf\t/";

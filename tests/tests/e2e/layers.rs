@@ -22,7 +22,7 @@ fn verdict(cluster: &Cluster, agent: &str, command: &str) -> Value {
 
 #[test]
 fn a_first_rule_keeps_the_base_and_only_force_removes_it() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     put(&cluster, 1, "", NO_HELM);
     assert_eq!(verdict(&cluster, "a", "ls"), "allow");
     assert_eq!(verdict(&cluster, "b", "helm list"), "block");

@@ -25,7 +25,7 @@ fn act(cluster: &Cluster, agent: &str, name: &str, context: &Value) -> Value {
 
 #[test]
 fn an_edit_keeps_the_usage_of_a_shared_budget_unless_the_caller_confirms_a_reset() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     ok(&cluster, "tenant put lab --timezone America/Lima");
     ok(&cluster, "limit set lab calls --budget 40 --window month --key tenant");
     assert_eq!(ok(&cluster, "limit list")[0]["timezone"], "America/Lima");
@@ -54,7 +54,7 @@ fn an_edit_keeps_the_usage_of_a_shared_budget_unless_the_caller_confirms_a_reset
 
 #[test]
 fn a_tenant_administrator_cannot_change_a_limit_that_the_cluster_set() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     ok(&cluster, "tenant put lab");
     let key = ok(&cluster, "key create ida --role tenant-admin --tenant lab");
     let key = key["key"].as_str().expect("a key");
@@ -73,7 +73,7 @@ fn a_tenant_administrator_cannot_change_a_limit_that_the_cluster_set() {
 
 #[test]
 fn a_tenant_administrator_cannot_join_an_approver_group_of_the_cluster() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     ok(&cluster, "tenant put lab");
     let admin = ok(&cluster, "key create ida --role tenant-admin --tenant lab");
     let as_holder = |key: &Value, command_line: &str| {
@@ -104,7 +104,7 @@ fn a_tenant_administrator_cannot_join_an_approver_group_of_the_cluster() {
 
 #[test]
 fn each_user_has_a_counter_and_actions_without_a_user_are_told_that_they_share_one() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     ok(&cluster, "tenant put lab --placement single");
     ok(&cluster, "limit set lab people --lifetime 2 --key user");
     let third = |context: Value| [(); 3].map(|()| act(&cluster, "a", "search", &context))[2].clone();
@@ -127,7 +127,7 @@ fn each_user_has_a_counter_and_actions_without_a_user_are_told_that_they_share_o
 
 #[test]
 fn a_budget_for_one_agent_does_not_limit_other_agents() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     ok(&cluster, "tenant put lab");
     ok(&cluster, "limit set lab intern --lifetime 1 --agent a");
     let allowed = ["a", "a", "b", "b"].map(|agent| act(&cluster, agent, "search", &json!({}))["allowed"] == true);

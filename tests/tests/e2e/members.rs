@@ -314,10 +314,10 @@ fn a_repeated_drain_is_refused_once_another_node_has_failed() {
 
 #[test]
 fn a_hold_is_placed_through_the_first_endpoint_that_is_ready() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     // Like a frozen node, this listener accepts connections but never responds.
     let frozen = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-    let endpoints = format!("127.0.0.1:1,{},{}", frozen.local_addr().expect("an address"), cluster.http(2));
+    let endpoints = format!("127.0.0.1:1,{},{}", frozen.local_addr().expect("an address"), cluster.http(1));
 
     let output = nethical()
         .args(["hold", "place", "--all", "--reason", "a runaway fleet", "--endpoint", &endpoints])

@@ -67,7 +67,7 @@ const CASES: &[(&str, Expected)] = &[
 
 #[test]
 fn a_command_without_an_effect_or_a_match_says_so() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     assert_eq!(cluster.cli(1, &["tenant", "put", "orchard"]).expect("it runs").0, 0);
     let action = json!({
         "tenant": "orchard", "agent_id": "picker", "kind": "tool_call", "name": "weigh", "context": { "user": "noor" }

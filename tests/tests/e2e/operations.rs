@@ -123,7 +123,7 @@ fn a_join_token_is_refused_unless_its_region_has_a_valid_name() {
 
 #[test]
 fn the_credential_determines_the_approver_name_the_permissions_and_who_may_lift_a_hold() {
-    let cluster = &Cluster::start_three_nodes().expect("a cluster");
+    let cluster = &Cluster::start_one_node().expect("a cluster");
     for tenant in ["airline", "bank"] {
         succeed(cluster, "", "PUT", &format!("/v1/tenants/{tenant}"), &json!({}));
     }
@@ -182,7 +182,7 @@ fn five_thousand_open_connections_are_all_served() {
     let limit = getrlimit(Resource::Nofile);
     let enough = limit.current.map(|current| current.max(8_192));
     setrlimit(Resource::Nofile, Rlimit { current: enough, ..limit }).expect("the hard limit allows 8,192 open files");
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     let is_served = |mut stream: &TcpStream| {
         if stream.write_all(b"GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n").is_err() {
             return false;

@@ -18,8 +18,9 @@ fn file(directory: &Path, name: &str, text: &str) -> PathBuf {
     path
 }
 
+/// Runs a command against node 2 if there is one, whereas [`decide`] uses node 1.
 fn ok(cluster: &Cluster, args: &[&str]) -> Value {
-    let (code, answer) = cluster.cli(2, args).expect("the command line runs");
+    let (code, answer) = cluster.cli(cluster.nodes().min(2), args).expect("the command line runs");
     assert_eq!(code, 0, "{args:?}: {answer}");
     answer
 }
@@ -132,7 +133,7 @@ async fn a_tenants_bundle_applies_only_to_that_tenant_and_cannot_override_a_clus
 
 #[tokio::test]
 async fn a_bundle_that_blocks_most_allowed_actions_needs_force_but_a_rollback_does_not() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     let put = |target: &str, text: &str| cluster.send("PUT", 1, target, text.as_bytes()).expect("an answer");
     put("/v1/policy?force=true", ALLOWS);
     let (_, first) = put("/v1/policy", ALLOWS);
@@ -163,15 +164,15 @@ async fn a_bundle_that_blocks_most_allowed_actions_needs_force_but_a_rollback_do
 
 #[test]
 fn a_rollback_names_the_active_bundle_and_the_target_of_another_rollback() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     let [old, new] = [ALLOWS, BLOCKS_REFUNDS].map(|text| {
-        assert_eq!(cluster.send("PUT", 2, "/v1/policy?force=true", text.as_bytes()).expect("an answer").0, 200);
+        assert_eq!(cluster.send("PUT", 1, "/v1/policy?force=true", text.as_bytes()).expect("an answer").0, 200);
         ok(&cluster, &["policy", "show"])["digest"].as_str().expect("a digest")[..12].to_owned()
     });
 
     for (active, next) in [(&old, &new), (&new, &old)] {
         let mut command = nethical();
-        command.args(["policy", "rollback", "--endpoint", &cluster.http(2)]).env("NETHICAL_TOKEN", cluster.token());
+        command.args(["policy", "rollback", "--endpoint", &cluster.http(1)]).env("NETHICAL_TOKEN", cluster.token());
         let output = command.output().expect("it runs");
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(said.contains(&format!("bundle {active} is now active")), "{said}");

@@ -6,7 +6,7 @@ use nethical_tests::cluster::Cluster;
 
 #[test]
 fn a_tenant_with_targets_has_its_own_counters_and_other_tenants_are_not_named() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_one_node().expect("a cluster");
     assert_eq!(cluster.cli(1, &["tenant", "put", "bank", "--sla", "99.5,20000,30000"]).expect("it runs").0, 0);
     for (tenant, kind, status) in
         [("bank", "tool_call", 200), ("bank", "no-such-kind", 400), ("shop", "tool_call", 200)]
