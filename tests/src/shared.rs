@@ -21,7 +21,7 @@ pub fn cluster() -> &'static Cluster {
 /// Starts the cluster, along with a watchdog process that stops it when the test process exits for
 /// any reason. The watchdog is needed because Rust never drops statics.
 fn start() -> anyhow::Result<(Cluster, ChildStdin)> {
-    let mut cluster = Cluster::new(None, 3, &["--region=eu-west-1", "--partitions=12"])?;
+    let mut cluster = Cluster::new(None, 3, &["--region=eu-west-1", "--partitions=6"])?;
     cluster.run_dev()?;
     let dev = cluster.dev_pid().context("it runs")?.to_string();
     let mut end = Command::new("sh");

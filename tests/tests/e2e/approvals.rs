@@ -63,7 +63,7 @@ fn an_answer_after_an_erasure_does_not_store_its_reason() {
 
 #[test]
 fn an_answer_reaches_a_retry_on_any_node() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(1).expect("a cluster");
     let directory = tempfile::tempdir().expect("a directory");
     let bundle = directory.path().join("asks.cedar");
     let activate = |text: &str| {

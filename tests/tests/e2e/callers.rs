@@ -55,7 +55,7 @@ fn a_tenant_cannot_lift_a_cluster_admins_hold_and_revocation_cascades_to_child_k
 
 #[test]
 fn a_blocked_address_is_refused_by_every_node_until_it_is_unblocked_even_after_a_crash() {
-    let mut cluster = Cluster::start_nodes(3, &["--partitions=1"]).expect("a cluster");
+    let mut cluster = Cluster::start_three_nodes_in_zones(1).expect("a cluster");
     let key = succeed(&cluster, None, "key create ann --role cluster-admin");
     let token = key["key"].as_str().expect("a key");
     let is_served = |cluster: &Cluster, node: u16| {

@@ -42,7 +42,7 @@ fn activate(cluster: &Cluster, rules: &str) {
 
 #[test]
 fn a_grant_from_a_closed_prompt_covers_only_its_project_danger_and_object() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(1).expect("a cluster");
     let hook = |name: &str| {
         let event = json!({
             "hook_event_name": name, "session_id": "first", "cwd": SHOP, "tool_name": "Bash",

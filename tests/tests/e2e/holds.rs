@@ -48,7 +48,7 @@ fn misspelt() -> [(Value, Value, &'static str); 7] {
 
 #[test]
 fn a_hold_with_a_misspelt_target_is_refused_with_a_suggestion_in_every_scope() {
-    let cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(3).expect("a cluster");
     act(&cluster, "booking-bot", "search_flights");
     for (typo, meant, nearest) in misspelt() {
         let (status, refused) = cluster.post(2, "/v1/holds", typo.to_string().as_bytes()).expect("an answer");
@@ -91,7 +91,7 @@ fn a_hold_on_a_target_that_has_not_appeared_yet_applies_once_it_appears() {
 
 #[test]
 fn every_active_hold_is_listed_with_its_author_and_reason() {
-    let cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(6).expect("a cluster");
     let ran = |args: &[&str]| {
         let (code, answer) = cluster.cli(1, args).expect("it runs");
         assert_eq!(code, 0, "{args:?}: {answer}");

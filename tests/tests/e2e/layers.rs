@@ -43,7 +43,7 @@ fn a_first_rule_keeps_the_base_and_only_force_removes_it() {
 
 #[test]
 fn a_file_inherits_the_active_base_on_any_node_and_an_activation_reports_what_it_allows() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(1).expect("a cluster");
     put(&cluster, 1, "?force=true", include_str!("../../../config/policies/coding-agent.cedar"));
     put(&cluster, 2, "", NO_HELM);
     assert_eq!(cluster.get(2, "/v1/policy").expect("a policy")["base"]["name"], "coding-agent");
@@ -60,7 +60,7 @@ fn a_file_inherits_the_active_base_on_any_node_and_an_activation_reports_what_it
 
 #[test]
 fn a_rollback_reports_the_protection_that_it_removes() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(1).expect("a cluster");
     let roll_back = || cluster.post(2, "/v1/policy/rollback", b"").expect("an answer").1;
     put(&cluster, 1, "?force=true", WITHOUT_BASE);
     assert_eq!(roll_back()["replay"]["removed_rules"], json!([]));

@@ -279,7 +279,7 @@ fn a_cluster_on_a_non_loopback_address_is_reachable_over_tls_with_the_settings_f
 
 #[test]
 fn a_task_supervisor_restarts_tasks_and_reports_unreachable_nodes() {
-    let mut cluster = Cluster::start_three_nodes().expect("a cluster");
+    let mut cluster = Cluster::start_three_nodes_in_zones(1).expect("a cluster");
     let restart =
         |cluster: &Cluster, node, task| cluster.cli(1, &["node", "restart-task", node, task]).expect("it runs");
     let missing =
@@ -304,7 +304,7 @@ fn a_task_supervisor_restarts_tasks_and_reports_unreachable_nodes() {
 
 #[test]
 fn a_repeated_drain_is_refused_once_another_node_has_failed() {
-    let cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(3).expect("a cluster");
     let drain = |option| cluster.cli(1, &["node", "drain", "3", option]).expect("it runs").0;
     until("the drain of node 3", || drain("--wait=1m") == 0);
 

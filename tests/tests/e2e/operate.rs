@@ -70,7 +70,7 @@ fn signed(cluster: &Cluster, node: u16, group: u64) -> Option<u64> {
 
 #[test]
 fn a_graceful_shutdown_covers_every_entry_with_a_signed_checkpoint() {
-    let mut cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
+    let mut cluster = Cluster::start_three_nodes_in_zones(6).expect("a cluster");
     for agent in 0..40 {
         let action = format!(r#"{{"tenant":"t","agent_id":"a{agent}","kind":"message","name":"reply","args":{{}}}}"#);
         let (status, answer) = cluster.post(1, "/v1/decisions", action.as_bytes()).expect("an answer");
@@ -95,7 +95,7 @@ fn a_graceful_shutdown_covers_every_entry_with_a_signed_checkpoint() {
 
 #[test]
 fn log_files_are_plain_text_and_every_metric_has_help_text() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(1).expect("a cluster");
     let log = std::fs::read_to_string(cluster.dir(1).join("log")).expect("its log");
     assert!(log.contains("listeners are open") && !log.contains('\u{1b}'), "{log}");
     let metrics = cluster.get(1, "/metrics").expect("metrics");

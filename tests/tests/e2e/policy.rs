@@ -44,7 +44,7 @@ fn state_of(list: &Value, digest: &Value) -> String {
 
 #[tokio::test]
 async fn a_bundle_is_validated_stored_shadowed_replayed_activated_and_rolled_back() {
-    let cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(3).expect("a cluster");
     let directory = tempfile::tempdir().expect("a directory");
     let allows = file(directory.path(), "a.cedar", ALLOWS);
     let blocks = file(directory.path(), "b.cedar", BLOCKS_REFUNDS);
@@ -105,7 +105,7 @@ async fn a_bundle_is_validated_stored_shadowed_replayed_activated_and_rolled_bac
 
 #[tokio::test]
 async fn a_tenants_bundle_applies_only_to_that_tenant_and_cannot_override_a_cluster_forbid() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(1).expect("a cluster");
     let put = |target: &str, text: &str| {
         let (status, answer) = cluster.send("PUT", 2, target, text.as_bytes()).expect("an answer");
         assert_eq!(status, 200, "{answer}");

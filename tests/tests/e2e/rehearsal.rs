@@ -65,7 +65,7 @@ fn refusal(dir: &Path) -> String {
 fn a_second_cluster_from_one_init_directory_has_a_new_identity_and_refuses_the_old_disk() {
     // `nethical dev` provides the ports and certificates. Both clusters use the keyrings from the
     // same `nethical init` run.
-    let mut cluster = Cluster::start_nodes(3, &["--partitions=1"]).expect("a cluster");
+    let mut cluster = Cluster::start_three_nodes_in_zones(1).expect("a cluster");
     cluster.stop().expect("it stops");
     let temporary = tempfile::tempdir().expect("a directory");
     let init = temporary.path().join("init");
