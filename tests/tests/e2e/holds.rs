@@ -5,6 +5,7 @@
 use serde_json::{Value, json};
 
 use nethical_tests::cluster::Cluster;
+use nethical_tests::shared;
 
 /// CLI exit code for a hold or release whose target is not found.
 const NOBODY: i32 = 5;
@@ -136,18 +137,18 @@ fn every_active_hold_is_listed_with_its_author_and_reason() {
 
 #[test]
 fn a_tool_hold_covers_aliases_and_a_tool_result_taints_its_session() {
-    let cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
+    let cluster = shared::cluster();
     let post = |path: &str, body: Value| cluster.post(2, path, body.to_string().as_bytes()).expect("an answer");
     let put = |aliases| cluster.cli(1, &["tenant", "put", "airline", "--tool-aliases", aliases]).expect("it runs").0;
     assert!(put("a=b,b=c") != 0 && put("a*=b") != 0 && put("find=search,seats=list_seats") == 0);
     for (held, called) in [("search", "mcp__web__Find"), ("seats", "list_seats")] {
-        assert_eq!(act(&cluster, held, called)["allowed"], true);
+        assert_eq!(act(cluster, held, called)["allowed"], true);
         let (status, response) =
             post("/v1/holds", json!({ "scope": "tool", "tenant": "airline", "tool": held, "allow_unmatched": true }));
-        assert_eq!((status, &act(&cluster, held, called)["allowed"]), (200, &json!(false)), "{response}");
+        assert_eq!((status, &act(cluster, held, called)["allowed"]), (200, &json!(false)), "{response}");
     }
 
-    let id = act(&cluster, "mailer", "read_mail")["decision_id"].as_str().expect("an id").to_owned();
+    let id = act(cluster, "mailer", "read_mail")["decision_id"].as_str().expect("an id").to_owned();
     let mail = json!({
         "tenant": "airline", "agent_id": "mailer", "session": "trip-17",
         "kind": "tool_call", "name": "send_email", "args": { "to": "eve@x.example", "body": "hello" },

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use nethical_tests::cluster::{Cluster, binary, pause};
+use nethical_tests::shared;
 use nethical_tests::turn::ClusterPermit;
 
 const README: &str = include_str!("../../../README.md");
@@ -144,17 +145,20 @@ fn the_readme_command_lets_coding_agents_work_and_blocks_destructive_calls() {
 
 #[test]
 fn a_result_closes_its_approval_even_if_it_reaches_another_node() {
-    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    let cluster = shared::cluster();
     let send = |node: u16, name: &str| {
         let event = json!({
             "hook_event_name": name, "session_id": "s", "cwd": "/home/dev/shop", "tool_name": "Bash",
             "tool_input": { "command": "git push --force" }, "tool_use_id": "toolu_0123456789abcdef",
         });
-        cluster.post(node, "/hooks/claude-code", event.to_string().as_bytes()).expect("an answer").1
+        cluster
+            .post(node, "/hooks/claude-code?tenant=force-pushers", event.to_string().as_bytes())
+            .expect("an answer")
+            .1
     };
     assert_eq!(send(1, "PreToolUse")["hookSpecificOutput"]["permissionDecision"], "ask");
     send(2, "PostToolUse");
-    let list = cluster.get(3, "/v1/approvals").expect("a list");
+    let list = cluster.get(3, "/v1/approvals?tenant=force-pushers").expect("a list");
     assert_eq!(list["approvals"][0]["state"], "closed", "{list}");
 }
 

@@ -335,11 +335,11 @@ async fn malformed_requests_get_error_codes_and_the_node_keeps_serving() {
     }
     let (status, answer) = cluster.post(1, "/v1/nothing", b"{}").expect("an answer");
     assert_eq!((status, &answer["code"]), (404, &json!("not-found")));
-    assert_eq!(cluster.cli(1, &["tenant", "put", "airline"]).expect("tenant").0, 0);
-    let slip = action_line().replace("\"t\"", "\"arline\"");
+    assert_eq!(cluster.cli(1, &["tenant", "put", "railway"]).expect("tenant").0, 0);
+    let slip = action_line().replace("\"t\"", "\"ralway\"");
     let (status, answer) = cluster.post(1, "/v1/decisions", slip.as_bytes()).expect("an answer");
     assert_eq!((status, &answer["code"]), (404, &json!("unknown-tenant")), "a typo creates no tenant: {answer}");
-    assert!(answer["detail"].as_str().is_some_and(|detail| detail.contains("did you mean \"airline\"?")), "{answer}");
+    assert!(answer["detail"].as_str().is_some_and(|detail| detail.contains("did you mean \"railway\"?")), "{answer}");
     let (status, answer) = cluster.post(1, "/v1/decisions", action_line().as_bytes()).expect("an answer");
     assert_eq!(status, 200, "{answer}");
 }
