@@ -116,9 +116,7 @@ fn slow_nodes_restart_and_join_after_many_large_configuration_changes() {
 #[test]
 fn a_node_that_crashes_during_its_first_start_creates_its_remaining_groups() {
     let arguments = ["--partitions=64"];
-    let mut cluster = Cluster::start_nodes(1, &arguments).expect("a cluster");
-    cluster.stop().expect("it stops");
-    std::fs::remove_dir_all(cluster.data()).and_then(|()| std::fs::create_dir(cluster.data())).expect("it is empty");
+    let mut cluster = Cluster::prepare(1, &arguments).expect("a cluster");
     let port: u16 = cluster.http(1).rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port");
     let mut command = nethical();
     command

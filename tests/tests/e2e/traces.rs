@@ -78,14 +78,9 @@ fn path(spans: &[Span], span: &Span) -> String {
 #[test]
 fn a_trace_follows_a_decision_from_the_listener_to_the_leader_and_back() {
     let (url, arriving) = collector();
-    let mut cluster = Cluster::start_three_nodes().expect("a cluster");
-    for node in 1..=3 {
-        let file = cluster.dir(node).join("config.toml");
-        let settings = std::fs::read_to_string(&file).expect("its settings");
-        std::fs::write(&file, format!("{settings}\n[traces]\notlp_url = \"{url}\"\n")).expect("they are written");
-        cluster.kill(node).expect("it runs");
-        cluster.restart(node).expect("it starts");
-    }
+    let setting = format!("--set=traces.otlp_url={url}");
+    let cluster = Cluster::start_nodes(3, &["--region=eu-west-1", "--partitions=1", &setting]).expect("a cluster");
+
     let mut missing = vec!["decide/execute_tool search".to_owned()];
     for leader in ["decide/route", "decide/route/forward/forwarded"] {
         missing.extend(["actor", "propose", "reply"].map(|stage| format!("{leader}/{stage}")));
