@@ -166,8 +166,13 @@ fn no_route_export_or_report_of_any_node_shows_an_erased_name() {
     assert_eq!(ok(&cluster, &format!("audit erase --tenant clinic --person {PERSON}"))["records"], 4);
     ok(&cluster, &format!("audit erase --tenant clinic --agent {AGENT}"));
 
-    for node in 1..=3 {
-        let after = everything(&cluster, node, &decisions);
+    // Read the nodes concurrently, because each event stream is collected for a fixed time.
+    let read = &|node: u16| (node, everything(&cluster, node, &decisions));
+    let shown = std::thread::scope(|scope| {
+        let readers = [1, 2, 3].map(|node| scope.spawn(move || read(node)));
+        readers.map(|reader| reader.join().expect("the node is readable"))
+    });
+    for (node, after) in shown {
         assert!(after["ndjson"].contains("unrelated"), "{}", after["ndjson"]);
         for (source, text) in after {
             assert!(!text.contains(PERSON) && !text.contains(AGENT), "node {node}, {source}: {text}");
