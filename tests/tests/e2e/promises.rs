@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -64,10 +65,13 @@ fn catch_up(
 /// contain the marker.
 #[test]
 fn the_binary_does_not_contain_the_simulators_random_number_generator() {
-    let bytes = std::fs::read(binary()).expect("the binary reads");
-    let text = String::from_utf8_lossy(&bytes);
-    assert!(!text.contains("this binary answers getrandom itself"), "generated keys would be predictable");
-    assert!(text.contains("nethical"), "the search itself works");
+    // An unoptimised search of several hundred megabytes is much slower than `grep`.
+    let search = |text: &str| {
+        let status = Command::new("grep").env("LC_ALL", "C").args(["-qaF", text]).arg(binary()).status();
+        status.expect("grep runs").code()
+    };
+    assert_eq!(search("this binary answers getrandom itself"), Some(1), "generated keys would be predictable");
+    assert_eq!(search("nethical"), Some(0), "the search itself works");
 }
 
 #[tokio::test]
