@@ -130,7 +130,7 @@ impl Cluster {
     /// Waits for a [`ClusterPermit`], and reserves ports and an empty directory.
     /// [`Cluster::run_dev`] then starts the nodes.
     pub fn prepare(nodes: u16, arguments: &[&str]) -> anyhow::Result<Self> {
-        Self::new(Some(ClusterPermit::take()), nodes, arguments)
+        Self::new(Some(ClusterPermit::for_nodes(nodes)), nodes, arguments)
     }
 
     /// Like [`Cluster::prepare`], but the caller supplies the permit, if any.

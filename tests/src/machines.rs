@@ -27,9 +27,14 @@ pub struct Machines {
 }
 
 impl Machines {
-    /// Waits for a [`ClusterPermit`], and creates an empty directory.
+    /// Like [`Machines::for_nodes`], for three nodes.
     pub fn take() -> Self {
-        let _turn = ClusterPermit::take();
+        Self::for_nodes(3)
+    }
+
+    /// Waits for a [`ClusterPermit`] to run `nodes` nodes at a time, and creates an empty directory.
+    pub fn for_nodes(nodes: u16) -> Self {
+        let _turn = ClusterPermit::for_nodes(nodes);
         let dir = tempfile::tempdir().expect("a directory");
         Self { nodes: BTreeMap::new(), variables: BTreeMap::new(), dir, _turn }
     }

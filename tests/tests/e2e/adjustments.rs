@@ -57,7 +57,7 @@ fn assert_spent(cluster: &Cluster, usd: i64) {
 
 #[test]
 fn an_adjustment_reaches_all_partitions_and_all_totals() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     ok(cluster, "tenant put refunds");
     ok(cluster, "limit set refunds all --budget 80 --unit usd --window 3650d --key tenant");
     ok(cluster, "limit set refunds people --budget 900 --unit usd --window 3650d --key user");
@@ -108,7 +108,7 @@ fn an_adjustment_reaches_all_partitions_and_all_totals() {
 
 #[test]
 fn a_tenant_administrator_cannot_adjust_a_budget_that_the_cluster_set() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     ok(cluster, "tenant put lodgers");
     let key = ok(cluster, "key create ida --role tenant-admin --tenant lodgers");
     let as_tenant = format!("--token {}", key["key"].as_str().expect("a key"));
@@ -130,7 +130,7 @@ fn a_tenant_administrator_cannot_adjust_a_budget_that_the_cluster_set() {
 
 #[test]
 fn the_adjustment_of_a_decision_is_erased_with_that_decisions_person() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     ok(cluster, "tenant put patrons");
     ok(cluster, "limit set patrons all --budget 50 --unit usd --window 3650d --key tenant");
     let decision = call_in(cluster, "patrons", "ada", 9, &json!({ "user": "uma", "data_subject": "ines" }));

@@ -14,7 +14,7 @@ fn create(machines: &mut Machines, name: &str) {
 }
 
 fn with_example() -> Machines {
-    let mut machines = Machines::take();
+    let mut machines = Machines::for_nodes(2);
     machines.set("NETHICAL_TOKEN", "0123456789abcdef0123456789abcdef");
     machines.set("CHANNEL_OPS_URL", "https://192.0.2.1/hunter2");
     machines.set("CHANNEL_OPS_SECRET", format!("whsec_{}", "abcd".repeat(8)));

@@ -41,7 +41,7 @@ impl Zoo {
     /// Works like [`Zoo::start`], but with the given node ids and number of partitions.
     fn with_layout(nodes: &[u32], partitions: u32, options: &str, store: Option<String>) -> Self {
         let count = nodes.len() as u16;
-        let mut machines = Machines::take();
+        let mut machines = Machines::for_nodes(count);
         let host = Machines::new_host();
         let successor = Machines::new_host();
         machines.set("BACKUP", store.unwrap_or_else(|| machines.path("backup").display().to_string()));

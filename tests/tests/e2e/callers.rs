@@ -23,7 +23,7 @@ fn succeed(cluster: &Cluster, key: Option<&Value>, line: &str) -> Value {
 
 #[test]
 fn a_gateway_sends_load_to_its_own_tenant() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     succeed(cluster, None, "tenant put loaded");
     let key = succeed(cluster, None, "key create gate --role gateway --tenant loaded");
     // Ignore the exit code, because it depends on the speed of the host.
@@ -33,7 +33,7 @@ fn a_gateway_sends_load_to_its_own_tenant() {
 
 #[test]
 fn a_tenant_cannot_lift_a_cluster_admins_hold_and_revocation_cascades_to_child_keys() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     succeed(cluster, None, "tenant put unruly");
     let admin = succeed(cluster, None, "key create mallory --role tenant-admin --tenant unruly");
     let twin = succeed(cluster, Some(&admin), "key create zoe --role operator");
@@ -86,7 +86,7 @@ fn a_blocked_address_is_refused_by_every_node_until_it_is_unblocked_even_after_a
 fn without_a_credential_a_development_cluster_only_decides() {
     use nethical_tests::cluster::nethical;
 
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     let stranger = tempfile::tempdir().expect("a directory");
     let run_in = |settings: &std::path::Path, line: &str| {
         let mut command = nethical();

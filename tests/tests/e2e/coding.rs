@@ -85,7 +85,7 @@ fn read_file(cluster: &Cluster, agent: &str, content: &str) -> Value {
 
 #[test]
 fn a_redaction_is_announced_and_its_placeholder_cannot_be_written_back() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     let answer = read_file(cluster, "editor", "workers=2\npassword=hT4w9Qz2mLx7Bc5n\n");
     let output = &answer["hookSpecificOutput"];
     assert!(output["additionalContext"].as_str().is_some_and(|notice| notice.contains("real values")), "{answer}");
@@ -100,7 +100,7 @@ fn a_redaction_is_announced_and_its_placeholder_cannot_be_written_back() {
 
 #[test]
 fn a_long_result_is_inspected_as_a_whole() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     let lines = "compiled one more module\n".repeat(24_000);
     // An unoptimised node on a busy machine can exceed a hook's fixed deadline for 1.2 MB.
     let observation = json!({
@@ -118,7 +118,7 @@ fn a_long_result_is_inspected_as_a_whole() {
 
 #[test]
 fn an_attempt_to_tamper_with_nethical_raises_an_alarm() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     assert_eq!(play(cluster, "tamperer", "deny | call | Bash | nethical hook uninstall"), [""; 0]);
     let deadline = Instant::now() + Duration::from_secs(30);
     while !cluster.get(1, "/v1/alarms?tenant=coders").expect("alarms").to_string().contains("tampering") {
@@ -129,7 +129,7 @@ fn an_attempt_to_tamper_with_nethical_raises_an_alarm() {
 
 #[test]
 fn a_quarantine_stops_a_call_that_was_allowed_before() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     let call = json!({"tool_name": "Bash", "tool_input": {"command": "ls"}, "tool_use_id": "toolu_0123456789abcdef"});
     assert_eq!([(); 2].map(|()| hook(cluster, "repeater", call.clone())), [json!({}), json!({})]);
     assert_eq!(

@@ -9,7 +9,7 @@ const ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/compatibility/0.1/cl
 
 /// Unpacks the archive, and moves its node to a new address, which is stored in `$HOST`.
 fn unpack() -> Machines {
-    let mut machines = Machines::take();
+    let mut machines = Machines::for_nodes(1);
     let host = Machines::new_host();
     machines.ok(&format!(
         "tar -xzf '{ARCHIVE}' && sed -i.old \"s|127.0.1.100|{host}|; s|/DIRECTORY|$PWD|\" cluster/node-1/config.toml"

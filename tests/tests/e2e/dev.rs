@@ -7,7 +7,7 @@ use nethical_tests::machines::Machines;
 fn a_development_cluster_starts_with_tls() {
     let mut ports = Ports::default();
     let base = ports.reserve(120).expect("free ports");
-    let mut machines = Machines::take();
+    let mut machines = Machines::for_nodes(1);
     let options = format!("--nodes 1 --http-base {base} --quic-base {} --set tls.http=true", base + 10);
 
     // Commands find the CA of the default directory by themselves, so use another one.

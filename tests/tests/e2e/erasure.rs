@@ -123,7 +123,7 @@ fn slow_no_node_returns_erased_records_and_the_erasure_waits_for_a_dead_node() {
 
 #[test]
 fn a_deleted_tenant_gets_no_decisions_and_leaves_no_readable_data() {
-    let cluster = shared::cluster();
+    let cluster = &shared::exclusive_cluster();
     let line = |agent: String| json!({ "tenant": "leaver", "agent_id": agent, "kind": "tool_call", "name": "find" });
     let body = json!({ "actions": (0..20).map(|at| line(format!("a{}", at % 7))).collect::<Vec<_>>() }).to_string();
     let (status, answer) = cluster.post(1, "/v1/decisions:batch", body.as_bytes()).expect("an answer");

@@ -41,7 +41,7 @@ fn found(python: &Path, dir: &Path) -> Value {
 
 #[test]
 fn every_format_contains_each_decision_once_even_when_an_export_is_resumed() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     let tenant = "exported";
     let directory = tempfile::tempdir().expect("a directory");
     let out = |form: &str| directory.path().join(form);
@@ -75,7 +75,7 @@ fn every_format_contains_each_decision_once_even_when_an_export_is_resumed() {
 #[ignore = "needs NETHICAL_PYTHON: a Python with duckdb 2"]
 fn duckdb_reads_an_export_of_two_parts() {
     let python = required_path("NETHICAL_PYTHON");
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     let tenant = "read-by-duckdb";
     let directory = tempfile::tempdir().expect("a directory");
     let dir = directory.path().join("parquet");

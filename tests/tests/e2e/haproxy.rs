@@ -50,7 +50,7 @@ fn decide(client: &str, key: &str, count: usize) -> String {
 #[test]
 #[ignore = "needs haproxy"]
 fn haproxy_reports_each_client_and_avoids_a_dead_node() {
-    let mut machines = Machines::take();
+    let mut machines = Machines::for_nodes(3);
     let _haproxy = start(&mut machines);
 
     // Every client claims to be 127.0.0.8, which must have no effect.

@@ -137,7 +137,7 @@ fn every_active_hold_is_listed_with_its_author_and_reason() {
 
 #[test]
 fn a_tool_hold_covers_aliases_and_a_tool_result_taints_its_session() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     let post = |path: &str, body: Value| cluster.post(2, path, body.to_string().as_bytes()).expect("an answer");
     let put = |aliases| cluster.cli(1, &["tenant", "put", "airline", "--tool-aliases", aliases]).expect("it runs").0;
     assert!(put("a=b,b=c") != 0 && put("a*=b") != 0 && put("find=search,seats=list_seats") == 0);

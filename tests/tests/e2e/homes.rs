@@ -178,7 +178,7 @@ fn slow_an_unreachable_node_is_replaced_automatically_and_gets_replicas_when_it_
 fn slow_the_ten_region_files_start_as_one_cluster() {
     const REGIONS: &str = "us-east-1,eu-west-1,ap-south-1,us-west-2,ca-central-1,sa-east-1,eu-central-1,\
         me-south-1,ap-northeast-1,ap-southeast-1";
-    let _turn = ClusterPermit::take();
+    let _turn = ClusterPermit::for_nodes(10);
     let directory = tempfile::tempdir().expect("a directory");
     let dir = directory.path().join("ten");
     // Every node uses the default ports on its own loopback address.

@@ -30,7 +30,7 @@ fn answer_of(hook: Child) -> Value {
 
 #[test]
 fn a_coding_agent_is_charged_once_and_stopped_until_its_budget_is_raised() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     ok(cluster, "tenant put studio");
     ok(cluster, "limit set studio tools --budget 1 --unit usd --window 3650d --key agent");
     let key = ok(cluster, "key create studio-hook --role agent --agent claude-code --tenant studio");

@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Output, Stdio};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -29,7 +30,13 @@ const AGENTS: [(&str, &str, &str, [&str; 3]); 4] = [
 const BINARY: &str = ".local/share/nethical/bin/nethical";
 const PROFILE: &str = ".config/nethical/profile.json";
 
+/// Serializes the tests that install a local node. All simulated users have the same uid, so their
+/// nodes would choose the same ports.
+static LOCAL_NODE_PORTS: Mutex<()> = Mutex::new(());
+
 /// A simulated user who has a temporary home directory and no service manager.
+///
+/// Installing a hook copies the whole binary, so even a test without nodes takes a [`ClusterPermit`].
 struct User(tempfile::TempDir);
 
 impl User {
@@ -145,7 +152,7 @@ fn the_readme_command_lets_coding_agents_work_and_blocks_destructive_calls() {
 
 #[test]
 fn a_result_closes_its_approval_even_if_it_reaches_another_node() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     let send = |node: u16, name: &str| {
         let event = json!({
             "hook_event_name": name, "session_id": "s", "cwd": "/home/dev/shop", "tool_name": "Bash",
@@ -179,6 +186,7 @@ fn the_list_of_approvals_tells_shell_commands_apart() {
 
 #[test]
 fn the_hook_command_is_constant_and_only_a_person_can_weaken_the_hook() {
+    let _turn = ClusterPermit::for_nodes(1);
     let user = User::new();
     let settings = AGENTS[1].1;
     let install = "hook install codex --endpoint http://127.0.0.1:1";
@@ -229,6 +237,7 @@ fn a_mistyped_endpoint_does_not_replace_a_working_one() {
 
 #[test]
 fn the_installer_says_when_a_hook_stops_or_starts_enforcing() {
+    let _turn = ClusterPermit::for_nodes(1);
     let user = User::new();
     let install = |flags: &str| {
         let output = user.run(&format!("hook install claude-code --endpoint http://127.0.0.1:1{flags}"));
@@ -254,6 +263,7 @@ fn hook_test_reports_that_an_observing_hook_lets_a_forbidden_command_run() {
 
 #[test]
 fn the_installer_warns_when_the_hooks_move_to_another_tenant() {
+    let _turn = ClusterPermit::for_nodes(1);
     let user = User::new();
     let install = |tenant: &str| {
         let output = user.run(&format!("hook install claude-code --endpoint http://127.0.0.1:1 --tenant {tenant}"));
@@ -266,6 +276,7 @@ fn the_installer_warns_when_the_hooks_move_to_another_tenant() {
 
 #[test]
 fn the_installer_fails_if_the_hook_could_not_work() {
+    let _turn = ClusterPermit::for_nodes(1);
     let user = User::new();
     let output = user.run("hook install claude-code --token-variable KEY");
     assert_eq!(output.status.code(), Some(2), "{output:?}");
@@ -278,6 +289,7 @@ fn the_installer_fails_if_the_hook_could_not_work() {
 
 #[test]
 fn environment_variables_cannot_redirect_an_installed_hook() {
+    let _turn = ClusterPermit::for_nodes(1);
     let user = User::new();
     let other = User::new();
     user.succeed("hook install claude-code --endpoint http://127.0.0.1:1");
@@ -297,7 +309,8 @@ fn environment_variables_cannot_redirect_an_installed_hook() {
 #[test]
 #[ignore = "slow: starts a local node several times"]
 fn slow_an_installation_survives_an_upgrade_and_a_taken_port() {
-    let _turn = ClusterPermit::take();
+    let _ports = LOCAL_NODE_PORTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let _turn = ClusterPermit::for_nodes(1);
     let user = User::new();
     let allows_ls = || user.hook(AGENTS[0].1, "PreToolUse", "Bash", json!({ "command": "ls" })) == json!({});
     let inode = |path: PathBuf| std::fs::metadata(path).expect("there").ino();
@@ -335,7 +348,8 @@ fn slow_an_installation_survives_an_upgrade_and_a_taken_port() {
 #[test]
 #[ignore = "slow: waits for an alarm"]
 fn slow_one_command_sets_up_a_node_that_the_agent_can_query_but_not_administer() {
-    let _turn = ClusterPermit::take();
+    let _ports = LOCAL_NODE_PORTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let _turn = ClusterPermit::for_nodes(1);
     let user = User::new();
     let settings = AGENTS[0].1;
     std::fs::create_dir(user.home().join(".claude")).expect("made");

@@ -5,7 +5,7 @@ use nethical_tests::machines::Machines;
 #[test]
 #[ignore = "slow: starts a cluster, and needs the address ::1"]
 fn slow_a_cluster_decides_over_ipv6() {
-    let mut machines = Machines::take();
+    let mut machines = Machines::for_nodes(3);
     machines.ok("nethical init zoo --name zoo --region eu-west-1 --host ::1 --nodes 3 --partitions 2");
     machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());
     machines.set("NETHICAL_ENDPOINT", "http://[::1]:8000");

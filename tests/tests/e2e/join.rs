@@ -22,7 +22,7 @@ fn create(machines: &mut Machines, more: &str) -> String {
 
 #[test]
 fn nodes_join_concurrently_with_one_token_and_restart_without_it() {
-    let mut machines = Machines::take();
+    let mut machines = Machines::for_nodes(3);
     let first = create(&mut machines, "NETHICAL_CLUSTER_REPLACE_AFTER_S=77 NETHICAL_LOG_LEVEL=warn");
     machines.ok("nethical tenant put shop && nethical node token create --region eu-west-1 >token");
     let hosts = [("n2", Machines::new_host()), ("n3", Machines::new_host())];
@@ -48,7 +48,7 @@ fn nodes_join_concurrently_with_one_token_and_restart_without_it() {
 
 #[test]
 fn a_node_that_lost_its_disk_joins_again_at_once_at_the_same_address() {
-    let mut machines = Machines::take();
+    let mut machines = Machines::for_nodes(3);
     let first = create(&mut machines, "");
     machines.ok("nethical node token create --region eu-west-1 >token");
     let join = |name: &str, host: &str| {
@@ -67,7 +67,7 @@ fn a_node_that_lost_its_disk_joins_again_at_once_at_the_same_address() {
 
 #[test]
 fn an_alarm_survives_a_restart() {
-    let mut machines = Machines::take();
+    let mut machines = Machines::for_nodes(1);
     let host = create(&mut machines, "");
     let action = r#"{"tenant":"shop","agent_id":"a","kind":"code_execution","name":"Bash",
         "args":{"command":"nethical hook uninstall"}}"#;
@@ -89,7 +89,7 @@ fn an_alarm_survives_a_restart() {
 
 #[test]
 fn an_invalid_token_is_rejected_before_anything_changes() {
-    let mut machines = Machines::take();
+    let mut machines = Machines::for_nodes(1);
     let first = create(&mut machines, "");
     machines.ok("nethical node token create --region eu-west-1 --ttl 1s >expired");
     machines.ok("nethical node token create --region us-east-1 >abroad");
@@ -124,7 +124,7 @@ fn an_invalid_token_is_rejected_before_anything_changes() {
 #[test]
 #[ignore = "slow: waits until a certificate has expired"]
 fn slow_the_server_certificate_is_renewed_under_load() {
-    let mut machines = Machines::take();
+    let mut machines = Machines::for_nodes(1);
     let host = create(&mut machines, "NETHICAL_TLS_LIFETIME_S=30");
     machines.kill("n1");
     machines.set("NETHICAL_ENDPOINT", format!("https://{host}:8000"));

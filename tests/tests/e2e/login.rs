@@ -99,7 +99,7 @@ impl Person<'_> {
 #[ignore = "needs node and NETHICAL_OIDC_PROVIDER: a directory with the npm package oidc-provider"]
 fn users_log_in_with_a_browser_or_a_device_code_and_stay_logged_in_until_they_log_out() {
     let issuer = Issuer::start();
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     let admin = |args: &[&str]| assert_eq!(cluster.cli(2, args).expect("it runs").0, 0, "{args:?}");
     admin(&["tenant", "put", "logged"]);
     let grant = "operator of logged if groups=ops";

@@ -11,6 +11,7 @@ use nethical_launcher::ports::Ports;
 use nethical_launcher::process::Process;
 use nethical_tests::cluster::{Cluster, nethical, pause, spawn_quietly};
 use nethical_tests::machines::Machines;
+use nethical_tests::turn::ClusterPermit;
 
 /// Timeout for one cluster operation. It is generous because the host may be busy.
 const WAIT: Duration = Duration::from_secs(180);
@@ -174,7 +175,7 @@ fn slow_the_first_node_of_a_grown_cluster_also_returns_with_an_unused_keyring() 
 /// 1, and checks that node 1 rejoins. After losing its data, node 1 has only its bootstrap
 /// configuration, in which it is the sole member of every Raft group.
 fn first_node_returns_after(loss: &str) {
-    let mut machines = Machines::take();
+    let mut machines = Machines::for_nodes(3);
     let hosts = [(); 3].map(|()| Machines::new_host());
     machines.ok(&format!("nethical init zoo --name zoo --region eu-west-1 --host {}", hosts[0]));
     machines.ok("cp zoo/node-1/keyring first-keyring");
@@ -216,6 +217,7 @@ fn first_node_returns_after(loss: &str) {
 
 #[test]
 fn a_cluster_is_bootstrapped_with_one_node() {
+    let _turn = ClusterPermit::for_nodes(1);
     let directory = tempfile::tempdir().expect("a directory");
     let dir = directory.path().join("zoo");
     let run =
@@ -253,6 +255,7 @@ fn tcp_listeners(pid: i32) -> Vec<u16> {
 
 #[test]
 fn a_cluster_on_a_non_loopback_address_is_reachable_over_tls_with_the_settings_from_init() {
+    let _turn = ClusterPermit::for_nodes(1);
     let directory = tempfile::tempdir().expect("a directory");
     let dir = directory.path().join("zoo");
     let init = ["init", text(&dir), "--name", "zoo", "--region", "eu-west-1", "--host", "192.0.2.1"];

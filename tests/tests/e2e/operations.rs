@@ -42,6 +42,7 @@ fn succeed(cluster: &Cluster, key: &str, method: &str, path: &str, body: &Value)
 
 #[test]
 fn handlers_refuse_invalid_requests() {
+    let cluster = &shared::cluster();
     let activate = format!("/v1/policies/{}/activate", "zz".repeat(32));
     let cases = [
         (
@@ -78,44 +79,42 @@ fn handlers_refuse_invalid_requests() {
         ("GET", "/v1/audit/legal-holds/999999", Value::Null, 404),
     ];
     for (method, path, body, expected) in cases {
-        let (status, problem) = send(shared::cluster(), "", method, path, &body);
+        let (status, problem) = send(cluster, "", method, path, &body);
         assert_eq!(status, expected, "{method} {path} {body}: {problem}");
     }
 }
 
 #[test]
 fn a_limit_needs_one_kind_or_one_known_plan() {
+    let cluster = &shared::cluster();
     for body in [
         json!({ "id": "plan", "tenant": "t", "plan": "gold", "key": [] }),
         json!({ "id": "plan", "tenant": "t", "plan": "standard", "kind": "rate", "amount": 1, "key": [] }),
         json!({ "id": "plan", "tenant": "t", "key": [] }),
     ] {
-        assert_eq!(send(shared::cluster(), "", "PUT", "/v1/limits", &body).1["code"], "malformed-request", "{body}");
+        assert_eq!(send(cluster, "", "PUT", "/v1/limits", &body).1["code"], "malformed-request", "{body}");
     }
 }
 
 #[test]
 fn a_legal_hold_needs_a_tenant_at_most_one_subject_and_a_valid_period() {
+    let cluster = &shared::cluster();
     for body in [
         json!({ "tenant": "t", "agent": "a", "person": "p" }),
         json!({ "tenant": "t", "from": "2026-02-01T00:00:00Z", "to": "2026-01-01T00:00:00Z" }),
         json!({ "tenant": "" }),
     ] {
-        let (status, problem) = send(shared::cluster(), "", "POST", "/v1/audit/legal-holds", &body);
+        let (status, problem) = send(cluster, "", "POST", "/v1/audit/legal-holds", &body);
         assert!([400, 422].contains(&status), "{body}: {problem}");
     }
 }
 
 #[test]
 fn a_join_token_is_refused_unless_its_region_has_a_valid_name() {
+    let cluster = &shared::cluster();
     for region in ["mars 1", ""] {
-        let (status, problem) = send(
-            shared::cluster(),
-            "",
-            "POST",
-            "/v1/keys",
-            &json!({ "name": "n", "role": "join", "regions": [region] }),
-        );
+        let (status, problem) =
+            send(cluster, "", "POST", "/v1/keys", &json!({ "name": "n", "role": "join", "regions": [region] }));
         assert_eq!((status, &problem["code"]), (422, &json!("invalid-change")), "{region}");
         assert!(problem["detail"].as_str().is_some_and(|detail| detail.contains(&format!("{region:?}"))), "{problem}");
     }

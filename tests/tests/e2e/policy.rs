@@ -246,7 +246,7 @@ async fn slow_a_canary_decides_for_the_same_agents_everywhere_and_is_widened_end
 
 #[tokio::test]
 async fn every_invalid_bundle_request_is_refused_with_an_error_code_and_changes_nothing() {
-    let cluster = shared::cluster();
+    let cluster = &shared::exclusive_cluster();
     let before = cluster.get(1, "/v1/policy").expect("a policy");
     let list = cluster.get(1, "/v1/policies").expect("the bundles");
     let active = before["digest"].as_str().expect("a digest").to_owned();
@@ -290,7 +290,7 @@ async fn every_invalid_bundle_request_is_refused_with_an_error_code_and_changes_
 
 #[tokio::test]
 async fn a_policy_bomb_is_refused_with_its_limit_on_every_route_and_all_nodes_keep_serving() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     let rule = |condition: &str| format!("@id(\"x\") forbid(principal, action, resource) when {{ {condition}\n}};");
     let example =
         "//@ [[pattern]]\n//@ detector = \"secrets\"\n//@ regex = \"a\"\n//@ examples = [\"<h99999999999999>\"]\n";

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use nethical_client::{Action, ActionKind, ActionOutcome, Client, Code, Cost, DecisionId, Protocol};
 use nethical_client::{ProviderUsage, UsageFormat, UsageReport};
 use nethical_tests::cluster::Cluster;
-use nethical_tests::shared;
+use nethical_tests::shared::{self, SharedCluster};
 
 fn ok(cluster: &Cluster, command_line: &str) -> Value {
     let (code, answer) = cluster.cli(1, &command_line.split(' ').collect::<Vec<_>>()).expect("the command line runs");
@@ -14,16 +14,16 @@ fn ok(cluster: &Cluster, command_line: &str) -> Value {
 }
 
 /// Creates a tenant with a budget of one dollar.
-fn with_budget(tenant: &str, options: &str) -> &'static Cluster {
+fn with_budget(tenant: &str, options: &str) -> SharedCluster {
     let cluster = shared::cluster();
-    ok(cluster, &format!("tenant put {tenant}"));
-    ok(cluster, &format!("limit set {tenant} llm --budget 1 --unit usd --window 3650d --key tenant{options}"));
+    ok(&cluster, &format!("tenant put {tenant}"));
+    ok(&cluster, &format!("limit set {tenant} llm --budget 1 --unit usd --window 3650d --key tenant{options}"));
     cluster
 }
 
 #[test]
 fn a_budget_in_a_misspelt_unit_is_set_with_a_warning() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     ok(cluster, "tenant put typist");
     let set = |id: &str, unit: &str| {
         ok(cluster, &format!("limit set typist {id} --budget 9 --unit {unit} --window month")).to_string()
@@ -70,7 +70,7 @@ fn reported(usage: &Value) -> ActionOutcome {
 
 #[tokio::test]
 async fn usage_is_priced_without_an_import_and_charged_beyond_the_estimate() {
-    let cluster = with_budget("priced", "");
+    let cluster = &with_budget("priced", "");
     assert_eq!(ok(cluster, "limit price list azure/gpt-4.1")["effective"]["source"], "library");
     for protocol in [Protocol::Http, Protocol::Quic] {
         let client = cluster.client(protocol, &[2]).expect("a client");
@@ -94,7 +94,7 @@ async fn usage_is_priced_without_an_import_and_charged_beyond_the_estimate() {
 
 #[test]
 fn a_denial_names_its_amounts_and_a_short_wait_if_only_reservations_are_in_the_way() {
-    let cluster = with_budget("crowded", "");
+    let cluster = &with_budget("crowded", "");
     id_of(&decide(cluster, "crowded", "gpt-4.1", 74_900));
     let denied = decide(cluster, "crowded", "gpt-4.1", 62_400);
     let reasons = denied["reasons"].to_string();
@@ -107,14 +107,14 @@ fn a_denial_names_its_amounts_and_a_short_wait_if_only_reservations_are_in_the_w
 
 #[test]
 fn a_hard_cap_denies_a_call_whose_worst_case_does_not_fit() {
-    let cluster = with_budget("capped", " --hard-cap");
+    let cluster = &with_budget("capped", " --hard-cap");
     let denied = decide(cluster, "capped", "gpt-4.1", 10);
     assert!(denied["reasons"].to_string().contains("cost-above-cap"), "{denied}");
 }
 
 #[tokio::test]
 async fn only_the_key_that_made_a_reservation_or_its_successor_can_release_it() {
-    let cluster = with_budget("owned", "");
+    let cluster = &with_budget("owned", "");
     let client = |name: &str| {
         let created = ok(cluster, &format!("key create {name} --role gateway --tenant owned"));
         let key = created["key"].as_str().expect("a key").to_owned();

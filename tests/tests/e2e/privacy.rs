@@ -50,7 +50,7 @@ fn set_budget(cluster: &Cluster, tenant: &str, micros: &str) {
 /// count has non-zero noise is then only 1 in 11,000.
 #[test]
 fn noisy_counts_are_close_to_the_bounded_counts_and_no_other_statistics_are_returned() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     ran(cluster, &["tenant", "put", "bounded", "--privacy-mode", "differential"]);
     set_budget(cluster, "bounded", "20000000");
     decide(cluster, "bounded", 60);
@@ -71,7 +71,7 @@ fn noisy_counts_are_close_to_the_bounded_counts_and_no_other_statistics_are_retu
 
 #[test]
 fn a_tenant_that_requires_differential_privacy_gets_a_compliance_report() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     ran(cluster, &["tenant", "put", "dp-report", "--privacy-mode", "differential"]);
     decide(cluster, "dp-report", 3);
 
@@ -93,7 +93,7 @@ fn assert_counts(view: &Value, expected: &[(&str, i64)]) {
 
 #[test]
 fn the_privacy_budget_is_charged_before_noise_is_drawn_and_a_retry_gets_the_same_counts() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     ran(cluster, &["tenant", "put", "p", "--privacy-mode", "differential"]);
     decide(cluster, "p", 60);
 
@@ -153,7 +153,7 @@ async fn reserve(client: &Client) -> DecisionId {
 
 #[tokio::test]
 async fn a_reservation_is_settled_over_either_protocol_and_from_the_command_line() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     ran(cluster, &["tenant", "put", "s"]);
     ran(cluster, &["limit", "set", "s", "tokens", "--budget", "1000", "--window", "86400", "--unit", "tokens"]);
     let used = |amount| ActionOutcome::Used(vec![("tokens".to_owned(), amount)]);

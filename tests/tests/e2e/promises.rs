@@ -76,7 +76,7 @@ fn the_binary_does_not_contain_the_simulators_random_number_generator() {
 
 #[tokio::test]
 async fn any_node_answers_for_any_agent_over_both_listeners() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     for (protocol, node) in [
         (Protocol::Http, 1),
         (Protocol::Http, 2),
@@ -101,7 +101,7 @@ async fn any_node_answers_for_any_agent_over_both_listeners() {
 
 #[tokio::test]
 async fn a_retry_through_another_node_gets_the_recorded_outcome_and_another_body_conflicts() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     let id = uuid::Uuid::now_v7().to_string();
     let body = |text: &str| {
         json!({ "request_id": id, "tenant": "t", "agent_id": "a", "kind": "tool_call", "name": "search", "args": { "text": text } }).to_string()
@@ -252,7 +252,7 @@ async fn slow_a_node_that_lost_its_disk_rejoins_as_a_new_incarnation_and_recover
 
 #[tokio::test]
 async fn an_exhausted_budget_never_admits_more_through_any_node() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     assert_eq!(cluster.cli(1, &["tenant", "put", "shop", "--placement", "single"]).expect("tenant").0, 0);
     let limit = ["limit", "set", "shop", "total", "--budget", "25", "--window", "315360000", "--key", "tenant"];
     assert_eq!(cluster.cli(2, &limit).expect("limit").0, 0);
@@ -306,7 +306,7 @@ fn some_segment(cluster: &Cluster) -> PathBuf {
 
 #[tokio::test]
 async fn malformed_requests_get_error_codes_and_the_node_keeps_serving() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     let too_deep = format!(
         "{{\"tenant\":\"t\",\"agent_id\":\"a\",\"kind\":\"message\",\"name\":\"x\",\"args\":{}{}}}",
         "{\"a\":".repeat(200) + "1",
@@ -393,7 +393,7 @@ async fn a_file_of_actions_is_governed_through_every_node() {
     };
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(file.path(), (0..ACTIONS).map(line).collect::<String>()).expect("a written file");
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     let file = file.path().to_string_lossy().into_owned();
     for (node, protocol) in [(1, "http"), (2, "quic"), (3, "http")] {
         let args = ["submit", &file, "--protocol", protocol, "--batch", "50", "--create-tenants"];

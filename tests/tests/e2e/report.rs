@@ -4,7 +4,7 @@ use nethical_tests::shared;
 
 #[test]
 fn a_report_shows_the_rules_of_a_policy_and_tenant_wide_holds() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     let run = |args: &[&str]| assert_eq!(cluster.cli(1, args).expect("the command line runs").0, 0, "{args:?}");
     run(&["tenant", "put", "foundry"]);
     let rule = r#"@id("no-smelting") @reason("the furnace is closed")

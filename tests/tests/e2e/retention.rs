@@ -28,7 +28,7 @@ fn run(cluster: &Cluster, node: u16, args: &[&str]) -> (i32, Value) {
 
 #[test]
 fn a_legal_hold_prevents_erasure_until_it_is_lifted() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     let put = ["tenant", "put", "bank", "--retention", "routine=59m"];
     assert_ne!(run(cluster, 1, &put).0, 0, "the minimum retention is one hour");
     let put = ["tenant", "put", "bank", "--retention", "routine=1h,notable=forever"];

@@ -11,7 +11,7 @@ use nethical_tests::shared;
 
 #[test]
 fn a_reveal_is_recorded_once_and_is_erased_with_its_agent() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     let action = json!({ "tenant": "revealed", "agent_id": "clerk", "kind": "tool_call", "name": "find" });
     let (_, decision) = cluster.post(1, "/v1/decisions", action.to_string().as_bytes()).expect("an answer");
     let id = decision["decision_id"].as_str().expect("an id");

@@ -21,7 +21,7 @@ fn curl(arguments: &str) -> String {
 
 #[test]
 fn a_rotated_admin_token_is_rejected_after_a_restart_and_during_an_outage() {
-    let mut machines = Machines::take();
+    let mut machines = Machines::for_nodes(3);
     let urls = start(&mut machines, 3);
     assert_eq!(machines.run("grep -r \"$NETHICAL_TOKEN\" zoo/node-*").0, 1, "no node stores the token");
     machines.ok("nethical key create ann --role cluster-admin >ann");
@@ -47,7 +47,7 @@ fn a_rotated_admin_token_is_rejected_after_a_restart_and_during_an_outage() {
 
 #[test]
 fn a_logout_invalidates_copies_of_the_cookie_on_every_node_and_is_audited() {
-    let mut machines = Machines::take();
+    let mut machines = Machines::for_nodes(3);
     let urls = start(&mut machines, 3);
     let session = format!("{}/v1/session", urls[0]);
     machines.ok(&curl(&format!("-X POST -H \"Authorization: Bearer $NETHICAL_TOKEN\" --cookie-jar jar {session}")));

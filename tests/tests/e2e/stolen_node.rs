@@ -17,7 +17,7 @@ fn assert_refused(machines: &Machines, line: &str, reason: &str) {
 
 #[test]
 fn after_the_runbook_a_stolen_node_opens_no_new_backup_and_authenticates_nowhere() {
-    let mut machines = Machines::take();
+    let mut machines = Machines::for_nodes(4);
     let hosts: Vec<String> = (0..6).map(|_| Machines::new_host()).collect();
     let init = "nethical init zoo --name zoo --region eu-west-1 --backup $PWD/store";
     machines.ok(&format!("mkdir store && {init} --host {}", hosts[..3].join(",")));
@@ -79,7 +79,7 @@ fn after_the_runbook_a_stolen_node_opens_no_new_backup_and_authenticates_nowhere
 
 #[test]
 fn a_rotation_does_not_succeed_until_the_new_keys_are_in_the_backup() {
-    let mut machines = Machines::take();
+    let mut machines = Machines::for_nodes(1);
     let host = Machines::new_host();
     machines.ok(&format!(
         "mkdir store && nethical init zoo --name zoo --region eu-west-1 --backup $PWD/store --host {host}"
@@ -98,7 +98,7 @@ fn a_rotation_does_not_succeed_until_the_new_keys_are_in_the_backup() {
 
 #[test]
 fn a_rotation_that_cannot_connect_leaves_no_recovery_key() {
-    let machines = Machines::take();
+    let machines = Machines::for_nodes(0);
 
     let rotate = "nethical cluster rotate-keys --endpoint http://127.0.0.1:1 --new-recovery-key new-key";
     assert_refused(&machines, rotate, "cannot connect");
@@ -108,7 +108,7 @@ fn a_rotation_that_cannot_connect_leaves_no_recovery_key() {
 
 #[test]
 fn a_node_refuses_a_rotation_while_it_runs_another() {
-    let mut machines = Machines::take();
+    let mut machines = Machines::for_nodes(1);
     let host = Machines::new_host();
     machines.ok(&format!("nethical init zoo --name zoo --region eu-west-1 --host {host}"));
     machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());

@@ -48,7 +48,7 @@ fn until_found(cluster: &Cluster, node: u16, text: &str, agents: &[&str]) {
 
 #[test]
 fn text_search_finds_entries_once_their_tenant_enables_it() {
-    let cluster = shared::cluster();
+    let cluster = &shared::cluster();
     act(cluster, "ann", "A refund for Jürgen, the fare was non-refundable");
     act(cluster, "bob", "Refund refused");
     act(cluster, "cid", "The fare of order A-77 is for a refundable seat");

@@ -42,7 +42,7 @@ fn rounds_retry_time(machines: &Machines, url: &str) -> bool {
 #[test]
 #[ignore = "needs a binary with the feature next-version in NETHICAL_NEXT_BIN"]
 fn a_cluster_is_upgraded_rolled_back_upgraded_and_finalized_under_load() {
-    let mut machines = Machines::take();
+    let mut machines = Machines::for_nodes(3);
     machines.set("NEXT_BINARY", std::env::var("NETHICAL_NEXT_BIN").expect("NETHICAL_NEXT_BIN is set"));
     let hosts: Vec<String> = NODES.iter().map(|_| Machines::new_host()).collect();
     let urls: Vec<String> = hosts.iter().map(|host| format!("http://{host}:8000")).collect();
