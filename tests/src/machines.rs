@@ -4,11 +4,13 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use nethical_launcher::ports::Ports;
 use nethical_launcher::process::{Process, clear_inherited_settings};
 
 use crate::cluster::{binary, own_directories, pause};
@@ -16,6 +18,59 @@ use crate::turn::ClusterPermit;
 
 /// How long to wait for a condition. It is generous because the host may be busy.
 const WAIT: Duration = Duration::from_secs(90);
+
+/// The HTTP, QUIC and peer ports that `nethical init` assigns to the first node on a host.
+const DEFAULT_PORTS: [u16; 3] = [8000, 9000, 9100];
+/// Maximum number of nodes on one host. They use consecutive ports.
+const NODES_PER_HOST_MAX: u16 = 10;
+
+/// Returns the ports that replace [`DEFAULT_PORTS`], which another program may have bound on all
+/// addresses. One reservation serves all clusters of this process, because their hosts differ.
+fn reserved_ports() -> [u16; 3] {
+    static RESERVED: LazyLock<([u16; 3], Ports)> = LazyLock::new(|| {
+        let mut ports = Ports::default();
+        let first = DEFAULT_PORTS.map(|_| ports.reserve(NODES_PER_HOST_MAX).expect("free ports"));
+        (first, ports)
+    });
+    RESERVED.0
+}
+
+/// Replaces the default ports in a configuration file with the reserved ones. This is idempotent.
+fn use_reserved_ports(config: &Path) {
+    let mut text = std::fs::read_to_string(config).expect("the node's configuration");
+    for (default, reserved) in DEFAULT_PORTS.into_iter().zip(reserved_ports()) {
+        for offset in 0..NODES_PER_HOST_MAX {
+            text = text.replace(&format!(":{}\"", default + offset), &format!(":{}\"", reserved + offset));
+        }
+    }
+    std::fs::write(config, text).expect("the configuration is writable");
+}
+
+/// Returns the `host:port` of the HTTP listener of the first node on `host`.
+pub fn http_address(host: &str) -> String {
+    let [http, ..] = reserved_ports();
+    format!("{host}:{http}")
+}
+
+/// Returns the `http://` URL of the first node on `host`.
+pub fn endpoint(host: &str) -> String {
+    format!("http://{}", http_address(host))
+}
+
+/// Returns the `host:port` at which new nodes join the first node on `host`.
+pub fn peer_address(host: &str) -> String {
+    let [.., peer] = reserved_ports();
+    format!("{host}:{peer}")
+}
+
+/// Returns the shell assignments for a node in `eu-west-1` that has no configuration file.
+pub fn node_variables(data_dir: &str, host: &str) -> String {
+    let [http, quic, peer] = reserved_ports();
+    format!(
+        "NETHICAL_NODE_DATA_DIR={data_dir} NETHICAL_NODE_HOST={host} NETHICAL_NODE_REGION=eu-west-1 \
+         NETHICAL_LISTEN_HTTP={host}:{http} NETHICAL_LISTEN_QUIC={host}:{quic} NETHICAL_LISTEN_PEER={host}:{peer}"
+    )
+}
 
 /// A temporary directory and the nodes that run in it. Dropping this value kills the nodes.
 pub struct Machines {
@@ -40,7 +95,7 @@ impl Machines {
     }
 
     /// Returns a loopback address that no other cluster uses. Each cluster needs its own address,
-    /// because `init` always assigns the same ports.
+    /// because all clusters use the same ports.
     pub fn new_host() -> String {
         static HOSTS: AtomicU32 = AtomicU32::new(1);
         let pid = std::process::id();
@@ -121,10 +176,11 @@ impl Machines {
         }
     }
 
-    /// Starts the given nodes of the cluster whose directory is `cluster`.
+    /// Starts the given nodes of the cluster whose directory is `cluster`, on reserved ports.
     pub fn start(&mut self, cluster: &str, nodes: &[u32]) {
         for node in nodes {
             let name = format!("{cluster}/node-{node}");
+            use_reserved_ports(&self.path(&name).join("config.toml"));
             let line = format!("exec \"$BINARY\" node --config {name}/config.toml 2>>{cluster}-{node}.log");
             self.spawn(&name, &line);
         }

@@ -1,14 +1,14 @@
 //! Tests `nethical apply` against real clusters.
 
-use nethical_tests::machines::Machines;
+use nethical_tests::machines::{Machines, endpoint, node_variables};
 
 const EXAMPLE: &str = include_str!("../../../config/apply-example.toml");
 
 /// Starts a cluster of one node, and points the commands at it.
 fn create(machines: &mut Machines, name: &str) {
     let host = Machines::new_host();
-    machines.set("NETHICAL_ENDPOINT", format!("http://{host}:8000"));
-    let own = format!("NETHICAL_NODE_DATA_DIR={name} NETHICAL_NODE_HOST={host} NETHICAL_NODE_REGION=eu-west-1");
+    machines.set("NETHICAL_ENDPOINT", endpoint(&host));
+    let own = node_variables(name, &host);
     machines.start_with(name, &format!("{own} NETHICAL_LISTENER_ADMIN_TOKEN=$NETHICAL_TOKEN"));
     machines.until("nethical policy show", "base");
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use nethical_tests::cluster::pause;
-use nethical_tests::machines::Machines;
+use nethical_tests::machines::{Machines, endpoint};
 use nethical_tests::required_path;
 
 const PAGE: &str = include_str!("../../../docs/operations/disaster-recovery.md");
@@ -50,7 +50,7 @@ impl Zoo {
             "mkdir backup && nethical init zoo --name zoo --region eu-west-1 --host {host} --nodes {count} --partitions {partitions} {options}"
         ));
         machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());
-        machines.set("NETHICAL_ENDPOINT", format!("http://{host}:8000"));
+        machines.set("NETHICAL_ENDPOINT", endpoint(&host));
         machines.start("zoo", nodes);
         machines.until("nethical status -o json", HEALTHY);
         machines.ok("nethical tenant put bank && nethical limit set bank cap --lifetime 3 --key agent --tool pay");
@@ -114,7 +114,7 @@ impl Zoo {
             match line {
                 "# stop all nodes of zoo" => self.machines.kill("zoo"),
                 "# start all nodes of zoo2, and wait for `nethical status`" => {
-                    self.machines.set("NETHICAL_ENDPOINT", format!("http://{}:8000", self.successor));
+                    self.machines.set("NETHICAL_ENDPOINT", endpoint(&self.successor));
                     self.machines.start("zoo2", ALL);
                     self.until("nethical status -o json", HEALTHY);
                     assert_eq!(self.verdict("other", "read"), "deny", "a person has not lifted the hold yet");
@@ -202,7 +202,7 @@ fn slow_a_drill_in_another_region_leaves_the_original_untouched() {
     zoo.machines.kill("zoo");
     let before = zoo.ok(CHECKSUMS);
 
-    zoo.machines.set("NETHICAL_ENDPOINT", format!("http://{}:8000", zoo.successor));
+    zoo.machines.set("NETHICAL_ENDPOINT", endpoint(&zoo.successor));
     zoo.machines.start("drill", ALL);
     zoo.until("nethical hold lift --all && echo done", "done");
     zoo.until("nethical backup status --wait", "contains all decisions and changes");
@@ -542,7 +542,7 @@ fn slow_a_cluster_that_was_restored_without_a_segment_works_and_reports_the_loss
     zoo.refuses("--restore $BACKUP --cluster zoo", "--without-missing-records");
     zoo.ok("nethical init zoo2 --restore $BACKUP --cluster zoo --region eu-west-1 --host $HOSTS \
          --without-missing-records");
-    zoo.machines.set("NETHICAL_ENDPOINT", format!("http://{}:8000", zoo.successor));
+    zoo.machines.set("NETHICAL_ENDPOINT", endpoint(&zoo.successor));
     let receiver = TcpListener::bind(&address).expect("a port");
     zoo.machines.start("zoo2", ALL);
     zoo.until("nethical status -o json", HEALTHY);

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use nethical_tests::machines::Machines;
+use nethical_tests::machines::{Machines, endpoint};
 
 const ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/compatibility/0.1/cluster.tar.gz");
 
@@ -15,7 +15,7 @@ fn unpack() -> Machines {
         "tar -xzf '{ARCHIVE}' && sed -i.old \"s|127.0.1.100|{host}|; s|/DIRECTORY|$PWD|\" cluster/node-1/config.toml"
     ));
     machines.set("NETHICAL_TOKEN", machines.ok("cat cluster/admin-token").trim());
-    machines.set("NETHICAL_ENDPOINT", format!("http://{host}:8000"));
+    machines.set("NETHICAL_ENDPOINT", endpoint(&host));
     machines.set("NETHICAL_NODE_BALLAST_BYTES", "0");
     machines.set("HOST", host);
     machines

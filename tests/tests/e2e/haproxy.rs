@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use nethical_launcher::process::Process;
-use nethical_tests::machines::Machines;
+use nethical_tests::machines::{Machines, http_address};
 
 const CONFIGURATION: &str = include_str!("../../../deploy/haproxy.cfg");
 
@@ -24,7 +24,7 @@ fn start(machines: &mut Machines) -> Process {
     let mut text = CONFIGURATION.replace("/etc/haproxy/", "").replace(":8443", &format!("{balancer}:8443"));
     for (number, host) in (1..).zip(&hosts) {
         let name = format!("n{number}.example.org");
-        text = text.replace(&format!("{name}:"), &format!("{host}:")).replace(&name, "localhost");
+        text = text.replace(&format!("{name}:8000"), &http_address(host)).replace(&name, "localhost");
     }
     std::fs::write(machines.path("haproxy.cfg"), text).expect("written");
     let haproxy = Process::spawn(Command::new("haproxy").args(["-f", "haproxy.cfg"]).current_dir(machines.path("")));

@@ -1,6 +1,6 @@
 //! End-to-end test of a cluster whose nodes have only IPv6 addresses.
 
-use nethical_tests::machines::Machines;
+use nethical_tests::machines::{Machines, endpoint};
 
 #[test]
 #[ignore = "slow: starts a cluster, and needs the address ::1"]
@@ -8,7 +8,7 @@ fn slow_a_cluster_decides_over_ipv6() {
     let mut machines = Machines::for_nodes(3);
     machines.ok("nethical init zoo --name zoo --region eu-west-1 --host ::1 --nodes 3 --partitions 2");
     machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());
-    machines.set("NETHICAL_ENDPOINT", "http://[::1]:8000");
+    machines.set("NETHICAL_ENDPOINT", endpoint("[::1]"));
 
     machines.start("zoo", &[1, 2, 3]);
     machines.until("nethical status -o json", r#""condition": "healthy""#);

@@ -1,20 +1,15 @@
 //! Tests nodes that start from environment variables alone, and join with a token.
 
-use nethical_tests::machines::Machines;
+use nethical_tests::machines::{Machines, endpoint, http_address, node_variables, peer_address};
 
 const HEALTHY: &str = r#""condition": "healthy""#;
-
-/// Returns the variables of a node whose data directory is `name`.
-fn variables(name: &str, host: &str, region: &str) -> String {
-    format!("NETHICAL_NODE_DATA_DIR={name} NETHICAL_NODE_HOST={host} NETHICAL_NODE_REGION={region}")
-}
 
 /// Starts a cluster of one node, `n1`, and points the commands at it. Returns its host.
 fn create(machines: &mut Machines, more: &str) -> String {
     let host = Machines::new_host();
     machines.set("NETHICAL_TOKEN", "0123456789abcdef0123456789abcdef");
-    machines.set("NETHICAL_ENDPOINT", format!("http://{host}:8000"));
-    let own = variables("n1", &host, "eu-west-1");
+    machines.set("NETHICAL_ENDPOINT", endpoint(&host));
+    let own = node_variables("n1", &host);
     machines.start_with("n1", &format!("{own} NETHICAL_LISTENER_ADMIN_TOKEN=$NETHICAL_TOKEN {more}"));
     machines.until("nethical status -o json", HEALTHY);
     host
@@ -24,11 +19,12 @@ fn create(machines: &mut Machines, more: &str) -> String {
 fn nodes_join_concurrently_with_one_token_and_restart_without_it() {
     let mut machines = Machines::for_nodes(3);
     let first = create(&mut machines, "NETHICAL_CLUSTER_REPLACE_AFTER_S=77 NETHICAL_LOG_LEVEL=warn");
+    let peer = peer_address(&first);
     machines.ok("nethical tenant put shop && nethical node token create --region eu-west-1 >token");
     let hosts = [("n2", Machines::new_host()), ("n3", Machines::new_host())];
     for (name, host) in &hosts {
-        let own = variables(name, host, "eu-west-1") + " NETHICAL_LOG_LEVEL=warn";
-        machines.start_with(name, &format!("{own} NETHICAL_JOIN_ADDRESS={first} NETHICAL_JOIN_TOKEN=$(cat token)"));
+        let own = node_variables(name, host) + " NETHICAL_LOG_LEVEL=warn";
+        machines.start_with(name, &format!("{own} NETHICAL_JOIN_ADDRESS={peer} NETHICAL_JOIN_TOKEN=$(cat token)"));
     }
     machines.until("nethical status", "survives any one node");
     assert_eq!(machines.ok("grep -h '^replace_after_s' n[23]/node.toml"), "replace_after_s = 77\n".repeat(2));
@@ -40,9 +36,9 @@ fn nodes_join_concurrently_with_one_token_and_restart_without_it() {
     // The node comes back at a new address, as a container may.
     machines.kill("n2");
     let moved = Machines::new_host();
-    machines.start_with("n2", &variables("n2", &moved, "eu-west-1"));
-    machines.until("nethical node list", &format!("{moved}:8000"));
-    machines.until(&format!("nethical tenant list --endpoint http://{moved}:8000"), "shop");
+    machines.start_with("n2", &node_variables("n2", &moved));
+    machines.until("nethical node list", &http_address(&moved));
+    machines.until(&format!("nethical tenant list --endpoint {}", endpoint(&moved)), "shop");
     assert_eq!(machines.json("nethical node list")["members"].as_array().map(Vec::len), Some(3));
 }
 
@@ -50,9 +46,10 @@ fn nodes_join_concurrently_with_one_token_and_restart_without_it() {
 fn a_node_that_lost_its_disk_joins_again_at_once_at_the_same_address() {
     let mut machines = Machines::for_nodes(3);
     let first = create(&mut machines, "");
+    let peer = peer_address(&first);
     machines.ok("nethical node token create --region eu-west-1 >token");
     let join = |name: &str, host: &str| {
-        format!("{} NETHICAL_JOIN_ADDRESS={first} NETHICAL_JOIN_TOKEN=$(cat token)", variables(name, host, "eu-west-1"))
+        format!("{} NETHICAL_JOIN_ADDRESS={peer} NETHICAL_JOIN_TOKEN=$(cat token)", node_variables(name, host))
     };
     let host = Machines::new_host();
     machines.start_with("n2", &join("n2", &host));
@@ -80,7 +77,7 @@ fn an_alarm_survives_a_restart() {
     assert_eq!(before["alarms"][0]["pattern"], "tampering");
 
     machines.kill("n1");
-    machines.start_with("n1", &variables("n1", &host, "eu-west-1"));
+    machines.start_with("n1", &node_variables("n1", &host));
     machines.until("nethical status -o json", HEALTHY);
     let after = machines.json("nethical stats alarms");
     assert_eq!(after["alarms"].as_array().map(Vec::len), Some(1));
@@ -91,6 +88,7 @@ fn an_alarm_survives_a_restart() {
 fn an_invalid_token_is_rejected_before_anything_changes() {
     let mut machines = Machines::for_nodes(1);
     let first = create(&mut machines, "");
+    let peer = peer_address(&first);
     machines.ok("nethical node token create --region eu-west-1 --ttl 1s >expired");
     machines.ok("nethical node token create --region us-east-1 >abroad");
     machines.ok("nethical node token create --region eu-west-1 >revoked");
@@ -99,14 +97,14 @@ fn an_invalid_token_is_rejected_before_anything_changes() {
     machines.until("nethical node token list | grep -c $(cut -d_ -f2 expired)", "0");
     assert_ne!(machines.run("nethical auth whoami --token $(cat abroad)").0, 0, "a join token is no API key");
 
-    let own = variables("n2", &Machines::new_host(), "eu-west-1");
+    let own = node_variables("n2", &Machines::new_host());
     for (file, reason) in [
         ("expired", "has expired"),
         ("abroad", "allows nodes in us-east-1, but not in eu-west-1"),
         ("revoked", "is unknown or revoked"),
         ("foreign", "is for another cluster"),
     ] {
-        let join = format!("NETHICAL_JOIN_ADDRESS={first} NETHICAL_JOIN_TOKEN=$(cat {file})");
+        let join = format!("NETHICAL_JOIN_ADDRESS={peer} NETHICAL_JOIN_TOKEN=$(cat {file})");
         let (code, printed) = machines.run(&format!("env {own} {join} \"$BINARY\" node"));
         assert!(code == 3 && printed.contains(reason), "{file}: {code}: {printed}");
     }
@@ -115,7 +113,7 @@ fn an_invalid_token_is_rejected_before_anything_changes() {
 
     // A node that has lost only `node.toml` must not replace its keys.
     machines.kill("n1");
-    let own = variables("n1", &first, "eu-west-1");
+    let own = node_variables("n1", &first);
     let restart = format!("rm n1/node.toml; env {own} NETHICAL_LISTENER_ADMIN_TOKEN=$NETHICAL_TOKEN \"$BINARY\" node");
     let (code, printed) = machines.run(&restart);
     assert!(code == 3 && printed.contains("belongs to an existing node"), "{printed}");
@@ -127,9 +125,9 @@ fn slow_the_server_certificate_is_renewed_under_load() {
     let mut machines = Machines::for_nodes(1);
     let host = create(&mut machines, "NETHICAL_TLS_LIFETIME_S=30");
     machines.kill("n1");
-    machines.set("NETHICAL_ENDPOINT", format!("https://{host}:8000"));
+    machines.set("NETHICAL_ENDPOINT", format!("https://{}", http_address(&host)));
     machines.set("NETHICAL_CA", "n1/ca.pem");
-    machines.start_with("n1", &format!("{} NETHICAL_TLS_HTTP=true", variables("n1", &host, "eu-west-1")));
+    machines.start_with("n1", &format!("{} NETHICAL_TLS_HTTP=true", node_variables("n1", &host)));
     machines.until("nethical status -o json", HEALTHY);
 
     machines.load("--rps 50 --duration 35");

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use nethical_launcher::ports::Ports;
 use nethical_launcher::process::Process;
 use nethical_tests::cluster::{Cluster, nethical, pause, spawn_quietly};
-use nethical_tests::machines::Machines;
+use nethical_tests::machines::{Machines, endpoint, node_variables, peer_address};
 use nethical_tests::turn::ClusterPermit;
 
 /// Timeout for one cluster operation. It is generous because the host may be busy.
@@ -180,15 +180,15 @@ fn first_node_returns_after(loss: &str) {
     machines.ok(&format!("nethical init zoo --name zoo --region eu-west-1 --host {}", hosts[0]));
     machines.ok("cp zoo/node-1/keyring first-keyring");
     machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());
-    machines.set("NETHICAL_ENDPOINT", format!("http://{}:8000", hosts[0]));
+    machines.set("NETHICAL_ENDPOINT", endpoint(&hosts[0]));
     machines.start("zoo", &[1]);
     let healthy = r#""condition": "healthy""#;
     machines.until("nethical status -o json", healthy);
     machines
         .set("NETHICAL_JOIN_TOKEN", machines.ok("nethical node token create --region eu-west-1 2>/dev/null").trim());
     for (node, host) in (2..).zip(&hosts[1..]) {
-        let own = format!("NETHICAL_NODE_DATA_DIR=n{node} NETHICAL_NODE_HOST={host} NETHICAL_NODE_REGION=eu-west-1");
-        machines.start_with(&format!("n{node}"), &format!("{own} NETHICAL_JOIN_ADDRESS={}", hosts[0]));
+        let own = node_variables(&format!("n{node}"), host);
+        machines.start_with(&format!("n{node}"), &format!("{own} NETHICAL_JOIN_ADDRESS={}", peer_address(&hosts[0])));
         machines.until(&format!("cat n{node}.log"), "listeners are open");
     }
     machines.until("nethical status", "survives any one node");

@@ -1,12 +1,12 @@
 //! Tests that the admin token and login sessions can be revoked, on clusters from `nethical init`.
 
-use nethical_tests::machines::Machines;
+use nethical_tests::machines::{Machines, endpoint};
 
 /// Starts a cluster `zoo`, and points the commands at its first node. Returns the nodes' URLs.
 fn start(machines: &mut Machines, nodes: u32) -> Vec<String> {
     let hosts: Vec<String> = (0..nodes).map(|_| Machines::new_host()).collect();
     machines.ok(&format!("nethical init zoo --name zoo --region eu-west-1 --partitions 1 --host {}", hosts.join(",")));
-    let urls: Vec<String> = hosts.iter().map(|host| format!("http://{host}:8000")).collect();
+    let urls: Vec<String> = hosts.iter().map(|host| endpoint(host)).collect();
     machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());
     machines.set("NETHICAL_ENDPOINT", &urls[0]);
     machines.start("zoo", &(1..=nodes).collect::<Vec<_>>());

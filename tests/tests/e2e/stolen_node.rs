@@ -2,13 +2,9 @@
 
 use serde_json::Value;
 
-use nethical_tests::machines::Machines;
+use nethical_tests::machines::{Machines, endpoint, node_variables, peer_address};
 
 const HEALTHY: &str = r#""condition": "healthy""#;
-
-fn variables(name: &str, host: &str) -> String {
-    format!("NETHICAL_NODE_DATA_DIR={name} NETHICAL_NODE_HOST={host} NETHICAL_NODE_REGION=eu-west-1")
-}
 
 fn assert_refused(machines: &Machines, line: &str, reason: &str) {
     let (code, printed) = machines.run(line);
@@ -22,7 +18,7 @@ fn after_the_runbook_a_stolen_node_opens_no_new_backup_and_authenticates_nowhere
     let init = "nethical init zoo --name zoo --region eu-west-1 --backup $PWD/store";
     machines.ok(&format!("mkdir store && {init} --host {}", hosts[..3].join(",")));
     machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());
-    machines.set("NETHICAL_ENDPOINT", format!("http://{}:8000", hosts[0]));
+    machines.set("NETHICAL_ENDPOINT", endpoint(&hosts[0]));
     machines.start("zoo", &[1, 2, 3]);
     machines.until("nethical status -o json", HEALTHY);
     machines.ok("nethical tenant put shop && nethical node token create --region eu-west-1 >old-token");
@@ -38,14 +34,15 @@ fn after_the_runbook_a_stolen_node_opens_no_new_backup_and_authenticates_nowhere
 
     let load = "nethical load --tenant shop --rps 50 --duration 5 --protocol quic --ca thief/node-3/ca.pem -o json";
     machines.spawn("load", &format!("until [ -e stop ]; do {load} >>load.json 2>load.err; done; echo done >stop"));
-    let join = |token: &str| format!("NETHICAL_JOIN_ADDRESS={} NETHICAL_JOIN_TOKEN=$(cat {token})", hosts[0]);
-    machines.start_with("n4", &format!("{} {}", variables("n4", &hosts[3]), join("old-token")));
+    let join =
+        |token: &str| format!("NETHICAL_JOIN_ADDRESS={} NETHICAL_JOIN_TOKEN=$(cat {token})", peer_address(&hosts[0]));
+    machines.start_with("n4", &format!("{} {}", node_variables("n4", &hosts[3]), join("old-token")));
     machines.until("nethical node forget 3 && echo removed", "removed");
     machines
         .until("nethical cluster rotate-keys --new-ca new-ca.pem --new-recovery-key new-key", "a restore now needs");
     machines.until("nethical node token create --region eu-west-1 >token && echo confirmed", "confirmed");
-    machines.start_with("n5", &format!("{} {}", variables("n5", &hosts[4]), join("token")));
-    machines.until(&format!("nethical tenant list --endpoint http://{}:8000", hosts[4]), "shop");
+    machines.start_with("n5", &format!("{} {}", node_variables("n5", &hosts[4]), join("token")));
+    machines.until(&format!("nethical tenant list --endpoint {}", endpoint(&hosts[4])), "shop");
     machines.ok("nethical tenant put later && nethical audit key rotate --now && touch stop");
     machines.until("cat stop", "done");
     let reports = machines.ok("cat load.json");
@@ -55,7 +52,7 @@ fn after_the_runbook_a_stolen_node_opens_no_new_backup_and_authenticates_nowhere
     machines.ok("nethical backup status --wait && cmp new-ca.pem zoo/node-1/ca.pem && cmp new-ca.pem n5/ca.pem");
     machines.load("--tenant later --rps 20 --duration 1 --protocol quic --ca new-ca.pem");
     assert_refused(&machines, thief_verifies, "is not in this keyring");
-    let rejoin = format!("env {} {} \"$BINARY\" node", variables("n6", &hosts[5]), join("thief/old-token"));
+    let rejoin = format!("env {} {} \"$BINARY\" node", node_variables("n6", &hosts[5]), join("thief/old-token"));
     assert_refused(&machines, &rejoin, "before the CA was replaced");
     let (code, printed) = machines.run("timeout 60 \"$BINARY\" node --config thief/node-3/config.toml");
     assert_eq!(code, 3, "{printed}");
@@ -73,7 +70,7 @@ fn after_the_runbook_a_stolen_node_opens_no_new_backup_and_authenticates_nowhere
         hosts[4]
     ));
     machines.start("new", &[1]);
-    machines.until(&format!("nethical tenant list --endpoint http://{}:8000", hosts[4]), "later");
+    machines.until(&format!("nethical tenant list --endpoint {}", endpoint(&hosts[4])), "later");
     machines.ok("cmp new-ca.pem new/ca/ca.pem && cmp thief/recovery-key new/recovery-key");
 }
 
@@ -85,7 +82,7 @@ fn a_rotation_does_not_succeed_until_the_new_keys_are_in_the_backup() {
         "mkdir store && nethical init zoo --name zoo --region eu-west-1 --backup $PWD/store --host {host}"
     ));
     machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());
-    machines.set("NETHICAL_ENDPOINT", format!("http://{host}:8000"));
+    machines.set("NETHICAL_ENDPOINT", endpoint(&host));
     machines.start("zoo", &[1]);
     machines.until("nethical backup status --wait && echo saved", "saved");
 
@@ -112,7 +109,7 @@ fn a_node_refuses_a_rotation_while_it_runs_another() {
     let host = Machines::new_host();
     machines.ok(&format!("nethical init zoo --name zoo --region eu-west-1 --host {host}"));
     machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());
-    machines.set("NETHICAL_ENDPOINT", format!("http://{host}:8000"));
+    machines.set("NETHICAL_ENDPOINT", endpoint(&host));
     machines.start("zoo", &[1]);
     machines.until("nethical cluster rotate-keys", "now uses master key");
 

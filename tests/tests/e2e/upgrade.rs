@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use nethical_tests::machines::Machines;
+use nethical_tests::machines::{Machines, endpoint, node_variables, peer_address};
 
 const HEALTHY: &str = r#""condition": "healthy""#;
 const NODES: [u32; 3] = [1, 2, 3];
@@ -12,13 +12,12 @@ const NEW: &str = "\"$NEXT_BINARY\"";
 
 /// Restarts a node with `binary`, as docs/operations/upgrades.md describes.
 fn install(machines: &mut Machines, hosts: &[String], node: u32, binary: &str) {
-    let other = format!("--endpoint http://{}:8000", hosts[node as usize % hosts.len()]);
+    let other = format!("--endpoint {}", endpoint(&hosts[node as usize % hosts.len()]));
     let name = format!("zoo/node-{node}");
     machines.until(&format!("nethical node drain {node} --wait {other}"), "is drained");
     machines.kill(&name);
     machines.spawn(&name, &format!("exec {binary} node --config {name}/config.toml 2>>zoo-{node}.log"));
-    machines
-        .until(&format!("curl -s --noproxy '*' http://{}:8000/readyz", hosts[node as usize - 1]), r#""ready":true"#);
+    machines.until(&format!("curl -s --noproxy '*' {}/readyz", endpoint(&hosts[node as usize - 1])), r#""ready":true"#);
     machines.ok(&format!("nethical node undrain {node} {other}"));
     machines.until("nethical status -o json", HEALTHY);
     machines.ok("nethical cluster checksum");
@@ -45,7 +44,7 @@ fn a_cluster_is_upgraded_rolled_back_upgraded_and_finalized_under_load() {
     let mut machines = Machines::for_nodes(3);
     machines.set("NEXT_BINARY", std::env::var("NETHICAL_NEXT_BIN").expect("NETHICAL_NEXT_BIN is set"));
     let hosts: Vec<String> = NODES.iter().map(|_| Machines::new_host()).collect();
-    let urls: Vec<String> = hosts.iter().map(|host| format!("http://{host}:8000")).collect();
+    let urls: Vec<String> = hosts.iter().map(|host| endpoint(host)).collect();
     let init = "nethical init zoo --name zoo --region eu-west-1 --backup $PWD/store";
     machines.ok(&format!("mkdir store && {init} --host {}", hosts.join(",")));
     machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());
@@ -85,10 +84,9 @@ fn a_cluster_is_upgraded_rolled_back_upgraded_and_finalized_under_load() {
     // The old binary can no longer use the data directory or the backup, or join the cluster.
     machines.ok("nethical node token create --region eu-west-1 >token");
     let join = format!(
-        "NETHICAL_NODE_DATA_DIR=n4 NETHICAL_NODE_REGION=eu-west-1 NETHICAL_NODE_HOST={} NETHICAL_JOIN_ADDRESS={} \
-         NETHICAL_JOIN_TOKEN=$(cat token) {OLD} node",
-        Machines::new_host(),
-        hosts[0]
+        "{} NETHICAL_JOIN_ADDRESS={} NETHICAL_JOIN_TOKEN=$(cat token) {OLD} node",
+        node_variables("n4", &Machines::new_host()),
+        peer_address(&hosts[0])
     );
     machines.kill("zoo/node-3");
     let files = || machines.ok("find zoo/node-3 -type f | sort | xargs cksum");
