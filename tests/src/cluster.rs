@@ -72,11 +72,22 @@ fn cargo() -> Command {
 
 fn build() -> anyhow::Result<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("the workspace")?;
-    let (profile, directory) = if cfg!(debug_assertions) { ("dev", "debug") } else { ("release", "release") };
-    let status = cargo().args(["build", "--quiet", "--locked", "--profile", profile]).current_dir(root).status()?;
-    anyhow::ensure!(status.success(), "cargo build: {status}");
-    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
-    Ok(target.join(directory).join("nethical"))
+    let profile = if cfg!(debug_assertions) { "dev" } else { "release" };
+    let output = cargo()
+        .args(["build", "--quiet", "--locked", "--message-format=json-render-diagnostics", "--profile", profile])
+        .current_dir(root)
+        .stderr(Stdio::inherit())
+        .output()?;
+    anyhow::ensure!(output.status.success(), "cargo build: {}", output.status);
+
+    // The path depends on Cargo's configuration, such as `build.target-dir` and `build.target`.
+    let messages = String::from_utf8_lossy(&output.stdout);
+    messages
+        .lines()
+        .filter_map(|line| serde_json::from_str::<Value>(line).ok())
+        .filter(|message| message["target"]["name"] == "nethical")
+        .find_map(|message| message["executable"].as_str().map(PathBuf::from))
+        .context("cargo build did not report the `nethical` executable")
 }
 
 /// A running development cluster. Dropping it stops the cluster and removes its directory.
