@@ -31,6 +31,7 @@ use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::{Layer, Registry};
 
 use nethical_cli::connect::certificates::of_machine;
+use nethical_cli::connect::proxy::client_builder_for;
 use nethical_client::tls::config_with_roots;
 use nethical_cluster::runtime::spans::{self, TARGET};
 use nethical_protocol::action::{Action, ActionKind};
@@ -92,7 +93,7 @@ impl Traces {
     /// to send.
     pub fn to(url: &str, node: u64) -> anyhow::Result<Self> {
         let exporter =
-            SpanExporter::builder().with_http().with_http_client(Sender::new()?).with_endpoint(url).build()?;
+            SpanExporter::builder().with_http().with_http_client(Sender::new(url)?).with_endpoint(url).build()?;
         let instance = KeyValue::new("service.instance.id", node.to_string());
         // The builder reads OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES.
         let configured = Resource::builder().build().get(&"service.name".into());
@@ -180,9 +181,9 @@ struct Sender {
 }
 
 impl Sender {
-    fn new() -> anyhow::Result<Self> {
+    fn new(url: &str) -> anyhow::Result<Self> {
         let tls = config_with_roots(&of_machine(), None).map_err(anyhow::Error::msg)?;
-        let client = reqwest::Client::builder().tls_backend_preconfigured(tls).timeout(TIMEOUT).build()?;
+        let client = client_builder_for(url).tls_backend_preconfigured(tls).timeout(TIMEOUT).build()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         Ok(Self { client, runtime, fails: AtomicBool::new(false) })
     }

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use prost::Message;
 
 use nethical_tests::cluster::{Cluster, pause};
+use nethical_tests::machines::{Machines, endpoint, node_variables};
 
 /// The OTLP message `ExportTraceServiceRequest`. This type and the types below declare only the
 /// fields that the test reads.
@@ -99,4 +100,28 @@ fn a_trace_follows_a_decision_from_the_listener_to_the_leader_and_back() {
         spans.extend(arriving.try_iter());
         missing.retain(|wanted| spans.iter().all(|span| path(&spans, span) != *wanted));
     }
+}
+
+#[test]
+fn spans_for_a_loopback_collector_bypass_the_proxy() {
+    let (url, arriving) = collector();
+    let mut machines = Machines::for_nodes(1);
+    for name in ["http_proxy", "HTTP_PROXY", "ALL_PROXY"] {
+        machines.set(name, "http://127.0.0.1:1");
+    }
+    for name in ["no_proxy", "NO_PROXY"] {
+        machines.set(name, "example.org");
+    }
+
+    let host = Machines::new_host();
+    machines.set("NETHICAL_TOKEN", "0123456789abcdef0123456789abcdef");
+    machines.set("NETHICAL_ENDPOINT", endpoint(&host));
+    machines.set("OTEL_BSP_SCHEDULE_DELAY", "100");
+    let settings = format!("NETHICAL_LISTENER_ADMIN_TOKEN=$NETHICAL_TOKEN NETHICAL_TRACES_OTLP_URL={url}");
+    machines.start_with("n1", &format!("{} {settings}", node_variables("n1", &host)));
+    machines.until("nethical status -o json", r#""condition": "healthy""#);
+
+    machines.ok("nethical tenant put shop");
+    machines.load("--tenant shop --rps 10 --duration 1 --agents 2");
+    assert!(arriving.recv_timeout(Duration::from_secs(60)).is_ok(), "the collector received no span");
 }

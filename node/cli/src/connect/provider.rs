@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use nethical_client::tls::config_with_roots;
 
 use crate::connect::certificates::of_machine;
+use crate::connect::proxy::client_builder_for;
 use crate::output::{Exit, stop};
 
 /// The timeout for requests to an identity provider.
@@ -115,7 +116,7 @@ impl Provider {
     /// Fetches and validates the discovery document of the issuer at `url`.
     pub async fn discover(url: &str, client_id: &str) -> anyhow::Result<Self> {
         let tls = config_with_roots(&of_machine(), None).map_err(|why| stop(Exit::Usage, why))?;
-        let http = reqwest::Client::builder().tls_backend_preconfigured(tls).timeout(WAIT);
+        let http = client_builder_for(url).tls_backend_preconfigured(tls).timeout(WAIT);
         // Do not follow redirects, because they could send requests to an untrusted host.
         let http = http.redirect(reqwest::redirect::Policy::none()).build().context("creating the HTTP client")?;
         let place = format!("{}/.well-known/openid-configuration", url.trim_end_matches('/'));
