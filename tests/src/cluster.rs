@@ -126,11 +126,6 @@ impl Cluster {
         Self::start_nodes(3, &["--region=eu-west-1", &format!("--partitions={partitions}")])
     }
 
-    /// Starts three nodes with twelve partitions, which is the layout for load tests.
-    pub fn start_in_zones() -> anyhow::Result<Self> {
-        Self::start_three_nodes_in_zones(12)
-    }
-
     /// Starts `nodes` nodes, and passes additional arguments to `nethical dev`.
     pub fn start_nodes(nodes: u16, arguments: &[&str]) -> anyhow::Result<Self> {
         let mut cluster = Self::prepare(nodes, arguments)?;

@@ -82,11 +82,6 @@ pub struct Machines {
 }
 
 impl Machines {
-    /// Like [`Machines::for_nodes`], for three nodes.
-    pub fn take() -> Self {
-        Self::for_nodes(3)
-    }
-
     /// Waits for a [`ClusterPermit`] to run `nodes` nodes at a time, and creates an empty directory.
     pub fn for_nodes(nodes: u16) -> Self {
         let _turn = ClusterPermit::for_nodes(nodes);

@@ -24,11 +24,6 @@ static RELEASED: Condvar = Condvar::new();
 pub struct ClusterPermit(ThreadId);
 
 impl ClusterPermit {
-    /// Acquires a permit for three nodes. See [`ClusterPermit::for_nodes`].
-    pub fn take() -> Self {
-        Self::for_nodes(3)
-    }
-
     /// Blocks until `nodes` more nodes may run. A cluster that exceeds the capacity runs alone.
     ///
     /// # Panics

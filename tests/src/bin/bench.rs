@@ -41,7 +41,7 @@ fn print_machine() {
 }
 
 async fn run(seconds: u64) -> anyhow::Result<()> {
-    let mut cluster = Cluster::start_in_zones()?;
+    let mut cluster = Cluster::start_three_nodes_in_zones(12)?;
     idle(&cluster, "fresh")?;
     conditions(&cluster)?;
     let half = (seconds / 2).max(5);

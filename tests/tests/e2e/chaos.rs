@@ -16,7 +16,7 @@ use nethical_tests::turn::ClusterPermit;
 #[tokio::test]
 #[ignore = "slow: runs a chaos plan"]
 async fn slow_a_leader_is_killed_under_load_and_no_decision_is_lost() {
-    let _turn = ClusterPermit::take();
+    let _turn = ClusterPermit::for_nodes(3);
     let mut plan = plans::find("kill-leaders").expect("a built-in plan");
     // Drop the latency goal and lower the load. Tests share a busy host, and this test checks for
     // data loss rather than speed.
@@ -33,7 +33,7 @@ async fn slow_a_leader_is_killed_under_load_and_no_decision_is_lost() {
 #[tokio::test]
 #[ignore = "slow: runs a chaos plan"]
 async fn slow_no_decision_is_lost_when_one_of_three_distant_regions_fails() {
-    let _turn = ClusterPermit::take();
+    let _turn = ClusterPermit::for_nodes(3);
     let mut plan = plans::find("three-regions").expect("a built-in plan");
     // Remove the upper limits on latency, because the host is busy. The test checks only a lower
     // bound on latency.
@@ -77,7 +77,7 @@ fn is_logged(cluster: &Cluster, fragment: &str, step: impl Fn()) -> bool {
 #[ignore = "slow: floods a cluster"]
 async fn slow_an_overloading_tenant_is_throttled_only_while_another_tenant_sends_requests() {
     let options = ["--region=eu-west-1", "--partitions=12", "--set=listener.overload_throttle_percent=5"];
-    let cluster = Cluster::start_with(|_| options.map(String::from).to_vec()).expect("a cluster");
+    let cluster = Cluster::start_nodes(3, &options).expect("a cluster");
     let mut load = nethical();
     load.args(["load", "--rps", "0", "--batch", "16", "--in-flight", "16", "--duration", "70", "--protocol", "http"]);
     let mut flood = load.args(["--endpoint", &cluster.http(1)]).stdout(Stdio::null()).spawn().expect("it runs");

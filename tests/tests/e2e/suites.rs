@@ -4,7 +4,7 @@ use nethical_tests::machines::Machines;
 
 #[test]
 fn a_suite_gets_all_arguments_and_a_missing_suite_is_reported() {
-    let machines = Machines::take();
+    let machines = Machines::for_nodes(0);
     machines.ok("ln \"$BINARY\" nethical || cp \"$BINARY\" nethical");
     machines.ok("printf '#!/bin/sh\\necho \"$@\"; exit 10' >nethical-sim && chmod +x nethical-sim");
 
