@@ -206,16 +206,27 @@ impl dyn Service {
     /// Returns `unauthenticated` or `forbidden` if the caller may not perform the operation, and
     /// `not-found` if the operation refers to another tenant's record. Errors from the operation's
     /// handler are passed through.
-    pub async fn call<O: Operation>(&self, caller: &Arc<Caller>, mut operation: O) -> Result<O::Response, Problem> {
+    pub async fn call<O: Operation>(&self, caller: &Arc<Caller>, operation: O) -> Result<O::Response, Problem> {
+        let response = self.call_erased(caller, Box::new(operation)).await?;
+        Ok(*response.downcast().expect("an operation returns its own response type"))
+    }
+
+    /// Like `call`, but for an operation of any type. It returns the same errors.
+    pub async fn call_erased(
+        &self,
+        caller: &Arc<Caller>,
+        mut operation: Box<dyn ErasedOperation>,
+    ) -> Result<ErasedResponse, Problem> {
+        let route = operation.route();
         match self.check_admitted(caller) {
             Err(problem)
-                if problem.code == Code::ControlGroupUnreachable && is_served_in_outage(&O::ROUTE, caller.role) => {}
+                if problem.code == Code::ControlGroupUnreachable && is_served_in_outage(route, caller.role) => {}
             admitted => admitted?,
         }
-        if let Some(record) = operation.authorize(caller)? {
+        if let Some(record) = operation.check_permission(caller)? {
             self.check_record(caller, record).await?;
         }
-        self.handlers().execute(caller, operation).await
+        operation.start(self.handlers(), caller).await
     }
 
     /// Fails if the caller's credential has been revoked since it was presented. This check is
@@ -239,6 +250,35 @@ impl dyn Service {
             }
             _ => Ok(()),
         }
+    }
+}
+
+/// The [`Operation::Response`] of an [`ErasedOperation`].
+pub type ErasedResponse = Box<dyn Any + Send>;
+
+/// An [`Operation`] as a trait object, so that the code that dispatches operations is compiled once
+/// instead of once for each of them.
+pub trait ErasedOperation: Send {
+    /// Returns [`Operation::ROUTE`].
+    fn route(&self) -> &'static Route;
+    /// Calls [`Operation::authorize`].
+    fn check_permission(&mut self, caller: &Caller) -> Result<Option<DecisionId>, Problem>;
+    /// Calls [`Handlers::execute`].
+    fn start(self: Box<Self>, handlers: &Handlers, caller: &Arc<Caller>) -> Answer<'static, ErasedResponse>;
+}
+
+impl<O: Operation> ErasedOperation for O {
+    fn route(&self) -> &'static Route {
+        &O::ROUTE
+    }
+
+    fn check_permission(&mut self, caller: &Caller) -> Result<Option<DecisionId>, Problem> {
+        self.authorize(caller)
+    }
+
+    fn start(self: Box<Self>, handlers: &Handlers, caller: &Arc<Caller>) -> Answer<'static, ErasedResponse> {
+        let response = handlers.execute(caller, *self);
+        Box::pin(async move { Ok(Box::new(response.await?) as ErasedResponse) })
     }
 }
 
@@ -270,27 +310,27 @@ impl Handlers {
 
     /// Executes an operation that has already been authorized.
     pub fn execute<O: Operation>(&self, caller: &Arc<Caller>, operation: O) -> Answer<'static, O::Response> {
-        let is_early = [GetStatus::ROUTE.name, ListMembers::ROUTE.name, GetCaller::ROUTE.name].contains(&O::ROUTE.name);
+        match self.find(&O::ROUTE) {
+            Ok(handler) => {
+                let handler: &Handler<O> = handler.downcast_ref().expect("operations have unique names");
+                handler(caller.clone(), operation)
+            }
+            Err(problem) => Box::pin(std::future::ready(Err(problem))),
+        }
+    }
+
+    /// Returns the [`Handler`] of a route, or an error if this node cannot serve the route yet.
+    fn find(&self, route: &Route) -> Result<&(dyn Any + Send + Sync), Problem> {
+        let is_early = [GetStatus::ROUTE.name, ListMembers::ROUTE.name, GetCaller::ROUTE.name].contains(&route.name);
         if let Some(topology) = self.topology.as_ref().filter(|_| !is_early)
             && let Err(problem) = check_joined(&topology.now())
             && !probe::planted("operations-served-before-joining")
         {
-            return async { Err(problem) }.boxed();
+            return Err(problem);
         }
-        match self.by_name.get(O::ROUTE.name).and_then(|handler| handler.downcast_ref::<Handler<O>>()) {
-            Some(handler) => handler(caller.clone(), operation),
-            None => async {
-                Err(Problem::new(
-                    Code::Internal,
-                    format!(
-                        "internal error: the API operation {} has no \
-                handler",
-                        O::ROUTE.name
-                    ),
-                ))
-            }
-            .boxed(),
-        }
+        self.by_name.get(route.name).map(Box::as_ref).ok_or_else(|| {
+            Problem::new(Code::Internal, format!("internal error: the API operation {} has no handler", route.name))
+        })
     }
 }
 

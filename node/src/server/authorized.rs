@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use nethical_cluster::api::Service;
+use nethical_cluster::api::{ErasedOperation, ErasedResponse, Service};
 use nethical_protocol::action::Action;
 use nethical_protocol::api::{Operation, RefusedCall};
 use nethical_protocol::control::caller::{Caller, Permission, Role};
@@ -169,6 +169,12 @@ impl Authorized {
         // request was admitted.
         self.check_address(self.origin.address)?;
         self.service.call(&self.caller, operation).await
+    }
+
+    /// Like [`Authorized::call`], but for an operation of any type. It returns the same errors.
+    pub async fn call_erased(&self, operation: Box<dyn ErasedOperation>) -> Result<ErasedResponse, Problem> {
+        self.check_address(self.origin.address)?;
+        self.service.call_erased(&self.caller, operation).await
     }
 
     /// Checks that the caller of a long-lived stream still has a valid credential, and that its

@@ -10,7 +10,9 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::ready;
 
+use nethical_cluster::api::{ErasedOperation, ErasedResponse};
 use nethical_protocol::api::{BodyKind, Operation, RequestParts, RevealEntry, Route, Visitor, visit_operations};
+use nethical_protocol::error::Problem;
 
 use super::adapters::{authzen, envoy, ext_mcp, forward, guardrail, hooks, legacy, opa};
 use super::call::{Call, Handled, Reply, Routed};
@@ -50,22 +52,43 @@ struct Endpoints(Vec<Endpoint>);
 
 impl Visitor for Endpoints {
     fn visit<O: Operation>(&mut self) {
-        self.0.push(Endpoint { route: O::ROUTE, handler: |call| Box::pin(execute::<O>(call)) });
+        self.0.push(Endpoint { route: O::ROUTE, handler: |call| Box::pin(execute(call, Codec::of::<O>())) });
+    }
+}
+
+/// The parts of [`execute`] that depend on the operation's type. The rest is compiled only once.
+struct Codec {
+    route: &'static Route,
+    decode: fn(RequestParts) -> Result<Box<dyn ErasedOperation>, Problem>,
+    encode: fn(&ErasedResponse) -> Handled,
+}
+
+impl Codec {
+    fn of<O: Operation>() -> Self {
+        Self {
+            route: &O::ROUTE,
+            decode: |parts| Ok(Box::new(O::decode(parts)?)),
+            encode: |response| {
+                let response: &O::Response =
+                    response.downcast_ref().expect("an operation returns its own response type");
+                Ok(Reply::json(response)?.status(StatusCode::from_u16(O::status(response)).unwrap_or_default()))
+            },
+        }
     }
 }
 
 /// Decodes an administrative operation, authorizes and executes it, and encodes the response.
-async fn execute<O: Operation>(mut call: Call) -> Handled {
-    if matches!(O::ROUTE.body, BodyKind::Json | BodyKind::OptionalJson) {
+async fn execute(mut call: Call, Codec { route, decode, encode }: Codec) -> Handled {
+    if matches!(route.body, BodyKind::Json | BodyKind::OptionalJson) {
         call.check_size().and_then(|()| call.check_fields())?;
     }
     let path = call.params.drain(..).map(|(_, value)| value).collect();
     let parts = RequestParts { path, query: call.uri.query().unwrap_or_default().to_owned(), body: call.body };
-    let mut response = call.api.call(O::decode(parts)?).await?;
-    if O::ROUTE.name != RevealEntry::ROUTE.name && call.server.cookies.session(&call.headers).is_some() {
-        mask::response(&mut response);
+    let mut response = call.api.call_erased(decode(parts)?).await?;
+    if route.name != RevealEntry::ROUTE.name && call.server.cookies.session(&call.headers).is_some() {
+        mask::response(&mut *response);
     }
-    Ok(Reply::json(&response)?.status(StatusCode::from_u16(O::status(&response)).unwrap_or_default()))
+    encode(&response)
 }
 
 /// Returns all routes except the gRPC routes.
