@@ -164,6 +164,11 @@ pub fn run_member(command: MemberCommand, format: Format) -> anyhow::Result<()> 
 
 /// Runs `work` to completion on a new multi-threaded Tokio runtime.
 pub fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+    block_on_boxed(Box::pin(work))
+}
+
+/// The non-generic part of [`block_on`], so that the runtime is not compiled again for each command.
+fn block_on_boxed(work: futures::future::LocalBoxFuture<'_, anyhow::Result<()>>) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let result = runtime.block_on(work);
     if result.is_err() {

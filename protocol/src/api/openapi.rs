@@ -2,11 +2,15 @@
 //!
 //! utoipa derives a JSON Schema from each type and uses the doc comments as descriptions. Each type
 //! becomes an OpenAPI component with the same name. Recursive types are not supported.
+//!
+//! The generic methods are instantiated for hundreds of types, so they leave their work to
+//! non-generic ones.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use utoipa::ToSchema;
+use utoipa::openapi::{RefOr, Schema};
 
 use crate::schema::Name;
 
@@ -51,6 +55,10 @@ impl Description {
     /// Adds each field of a struct as a query parameter.
     pub fn query<T: ToSchema>(&mut self) -> &mut Self {
         let object = self.inline::<T>();
+        self.push_query_parameters(&object)
+    }
+
+    fn push_query_parameters(&mut self, object: &Value) -> &mut Self {
         for (name, field) in object["properties"].as_object().into_iter().flatten() {
             // A query string cannot express null, so use the schema of the type inside an `Option`.
             let mut schema = field["oneOf"].get(0).unwrap_or(field).clone();
@@ -90,6 +98,10 @@ impl Description {
     /// Adds a response of any media type. The status may be `default`.
     pub fn response<T: ToSchema>(&mut self, status: &str, media: &str, meaning: &str) -> &mut Self {
         let schema = self.reference::<T>();
+        self.insert_response(status, media, meaning, schema)
+    }
+
+    fn insert_response(&mut self, status: &str, media: &str, meaning: &str, schema: Value) -> &mut Self {
         let response = json!({ "description": meaning, "content": { media: { "schema": schema } } });
         self.responses.insert(status.to_owned(), response);
         self
@@ -124,18 +136,26 @@ impl Description {
     fn inline<T: ToSchema>(&mut self) -> Value {
         let mut nested = Vec::new();
         T::schemas(&mut nested);
+        self.inline_schema(T::schema(), nested)
+    }
+
+    fn inline_schema(&mut self, schema: RefOr<Schema>, nested: Vec<(String, RefOr<Schema>)>) -> Value {
         self.schemas.extend(nested.into_iter().map(|(name, schema)| (name, without_null_defaults(json!(schema)))));
-        without_null_defaults(json!(T::schema()))
+        without_null_defaults(json!(schema))
     }
 
     /// Registers a type (or the item type of a `Vec`) as a component, and returns a schema that
     /// refers to the component.
     fn reference<T: ToSchema>(&mut self) -> Value {
-        let mut schema = self.inline::<T>();
-        match &*T::name() {
+        let schema = self.inline::<T>();
+        self.reference_schema(&T::name(), std::any::type_name::<T>(), schema)
+    }
+
+    fn reference_schema(&mut self, name: &str, rust_type: &str, mut schema: Value) -> Value {
+        match name {
             "String" | "u64" => schema,
             "Vec" => {
-                let item = std::any::type_name::<T>().trim_end_matches('>').rsplit("::").next().unwrap_or_default();
+                let item = rust_type.trim_end_matches('>').rsplit("::").next().unwrap_or_default();
                 json!({ "type": "array", "items": self.component(item, schema["items"].take()) })
             }
             name => self.component(name, schema),

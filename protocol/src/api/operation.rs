@@ -202,11 +202,13 @@ pub fn decode_query<T: DeserializeOwned>(query: &str) -> Result<T, Problem> {
 /// # Errors
 /// Returns `malformed-request` if the body is invalid.
 pub fn decode_body<T: DeserializeOwned>(kind: BodyKind, body: String) -> Result<T, Problem> {
+    // Always deserialize from text, because `from_value` would compile a second deserializer for each type.
     let decoded = match kind {
-        BodyKind::Text => serde_json::from_value(body.into()),
+        BodyKind::Text => serde_json::from_str(&serde_json::Value::String(body).to_string()),
         BodyKind::OptionalJson if body.trim().is_empty() => serde_json::from_str("{}"),
         _ => serde_json::from_str(&body).or_else(|error| {
-            serde_json::from_str(&body).map(with_integers).and_then(serde_json::from_value).map_err(|_| error)
+            let normalized = serde_json::from_str(&body).map(with_integers);
+            normalized.and_then(|value| serde_json::from_str(&value.to_string())).map_err(|_| error)
         }),
     };
     decoded.map_err(|error| malformed("", &error))
