@@ -30,18 +30,19 @@ const READY_TIMEOUT_S: u64 = 40;
 #[derive(Debug, Args)]
 #[command(after_help = "Starts a three-node cluster in a temporary directory and sends it actions from several \
     agents. The demo shows an allowed action, a blocked command, a prompt injection, a payment that needs human \
-    approval, and a budget that runs out. It then kills a node while requests are running. Finally, it stops the \
-    cluster and verifies offline that one decision is in the audit trail, and that the whole trail is intact.\n\n\
+    approval, and a budget that runs out. It then kills one node and adds another while requests are running. \
+    Finally, it stops the cluster and verifies offline that one decision is in the audit trail, and that the whole \
+    trail is intact.\n\n\
     Exits with 1 if the cluster does not behave as expected.\n\n\
     Examples:\n  nethical demo\n  nethical demo --keep -o json")]
 pub struct DemoArgs {
     /// Keep the demo's data directory afterwards.
     #[arg(long)]
     pub keep: bool,
-    /// Base HTTP port. The three nodes listen on this port plus 1, 2 and 3.
+    /// Base HTTP port. The nodes listen on this port plus 1 to 4.
     #[arg(long, default_value_t = 18_000, value_name = "PORT")]
     pub http_base: u16,
-    /// Base QUIC port. The three nodes listen on this port plus 1, 2 and 3.
+    /// Base QUIC port. The nodes listen on this port plus 1 to 4.
     #[arg(long, default_value_t = 19_000, value_name = "PORT")]
     pub quic_base: u16,
 }

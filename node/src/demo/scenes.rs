@@ -17,14 +17,15 @@ use nethical_cli::audit::{compare, recorded};
 use nethical_cli::connect::http::Admin;
 use nethical_cli::connect::sender::{Decider, TargetArgs};
 use nethical_cli::load::actions::{Generator, stamp};
+use nethical_cli::load::latency::Summary;
 use nethical_cli::load::{LoadFiles, Plan, drive};
 use nethical_cli::output::require_acknowledged;
 use nethical_client::Client;
 use nethical_protocol::action::price::{INPUT, OUTPUT, Price, Rates};
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::api::{
-    AgentHoldRequest, ApprovalScope, ApproveAction, ApproveRequest, ChangePrices, GetStatus, LimitRequest, PriceChange,
-    PutLimit, PutLimitQuery, PutTenant, QuarantineAgent,
+    AgentHoldRequest, ApprovalScope, ApproveAction, ApproveRequest, ChangePrices, GetStatus, LimitRequest, ListMembers,
+    PriceChange, PutLimit, PutLimitQuery, PutTenant, QuarantineAgent,
 };
 use nethical_protocol::control::{AgentHome, KeyPart, LimitKind, LimitSpec, TenantSpec};
 use nethical_protocol::decision::{ActionOutcome, Decision, Verdict};
@@ -57,8 +58,13 @@ const CALLS_MAX: u64 = 3;
 /// Parameters of the traffic that the load generator sends while the demo kills a node.
 const LOAD_AGENTS: u64 = 50;
 const LOAD_RPS: f64 = 100.0;
-const LOAD_TIME: Duration = Duration::from_secs(10);
+const LOAD_TIME: Duration = Duration::from_secs(6);
 const BEFORE_KILL: Duration = Duration::from_secs(1);
+
+/// While a node joins, the load is sent in rounds, and the demo checks the progress after each one.
+const JOIN_ROUND: Duration = Duration::from_secs(2);
+const JOIN_RPS: f64 = 25.0;
+const JOIN_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// An expected verdict, with the reason code or rule id that must appear in one of the decision's
 /// reasons. An empty string accepts any reason.
@@ -83,8 +89,7 @@ pub async fn play(cluster: &mut DevCluster, story: &mut Story) -> anyhow::Result
     cluster.wait_all_ready().await?;
     let mut clients = BTreeMap::new();
     for place in cluster.places() {
-        let client = target(cluster, vec![place.url()])?.clients().await?.pop().context("one endpoint was named")?;
-        clients.insert(place.id, Arc::new(client));
+        clients.insert(place.id, connect(cluster, place.url()).await?);
     }
     let mut demo = Demo { cluster, story, ledger: Arc::new(Ledger::new()), clients };
     demo.set_up().await?;
@@ -94,9 +99,14 @@ pub async fn play(cluster: &mut DevCluster, story: &mut Story) -> anyhow::Result
     demo.approved().await?;
     demo.budget().await?;
     let survivor = demo.killed(blocked.decision_id.log.group).await?;
+    demo.grown().await?;
     let admin = demo.admin(survivor)?;
     demo.compare_with_trail(&admin, quarantined_ns).await?;
     Evidence::fetch(&admin, blocked).await
+}
+
+async fn connect(cluster: &DevCluster, url: String) -> anyhow::Result<Arc<Client>> {
+    target(cluster, vec![url])?.clients().await?.pop().map(Arc::new).context("one endpoint was named")
 }
 
 fn target(cluster: &DevCluster, endpoint: Vec<String>) -> anyhow::Result<TargetArgs> {
@@ -371,6 +381,33 @@ impl Demo<'_> {
         Ok(survivor)
     }
 
+    /// Adds a node under load, and keeps the load running until the cluster has rebalanced.
+    async fn grown(&mut self) -> anyhow::Result<()> {
+        self.story.scene("grown", "A node joins the cluster under load").await?;
+        let region = self.cluster.place(1)?.region.clone();
+        self.story.narrate(&format!(
+            "The agents keep sending {JOIN_RPS} actions per second while an operator adds a node in {region}. The \
+            cluster splits a partition, and hands off some of its agents to the new node."
+        ))?;
+
+        let started = Instant::now();
+        let load = load_until_rebalanced(self.load_decider().await?, self.admin(1)?);
+        let (rounds, added) = tokio::try_join!(load, self.cluster.add_node(Some(region)))?;
+        let node = added.place.id;
+        self.cluster.wait_ready(&[node], |_| {}).await.context("starting the new node")?;
+        self.story.show("JOINED", &format!("node {node} has its share after {} s", started.elapsed().as_secs()))?;
+
+        let decided: u64 = rounds.iter().map(|round| round.decided).sum();
+        let submitted: u64 = rounds.iter().map(|round| round.submitted).sum();
+        self.story.show("load", &format!("{decided} of {submitted} actions decided"))?;
+        self.story.check(decided == submitted, "actions failed while the node joined")?;
+
+        self.story.narrate("The quarantine and the budget also apply to requests that are sent to the new node.")?;
+        self.clients.insert(node, connect(self.cluster, added.place.url()).await?);
+        self.act(node, &order_lookup(HIJACKED), HELD).await?;
+        self.act(node, &model_call(), OVER_BUDGET).await.map(drop)
+    }
+
     /// Connects to the QUIC listeners of all nodes. Every action sent through the returned decider
     /// is recorded in the ledger.
     async fn load_decider(&self) -> anyhow::Result<Arc<dyn Decider>> {
@@ -393,6 +430,25 @@ impl Demo<'_> {
             self.story.show("audit", &format!("all {} decisions are recorded exactly once", received.len()))?;
         }
         broken.iter().try_for_each(|line| self.story.check(false, line))
+    }
+}
+
+/// Sends load until a new node has replicas and nothing is left to move. Returns the summary of each
+/// round.
+async fn load_until_rebalanced(decider: Arc<dyn Decider>, admin: Admin) -> anyhow::Result<Vec<Summary>> {
+    let started = Instant::now();
+    let mut rounds: Vec<Summary> = Vec::new();
+    loop {
+        let first = rounds.iter().map(|round| round.submitted).sum();
+        let plan = Plan { rps: JOIN_RPS, duration: JOIN_ROUND, first, ..load_plan() };
+        rounds.push(drive(decider.clone(), plan, Arc::default()).await?.summary);
+
+        let list = admin.call(ListMembers {}).await?;
+        if list.moves.is_empty() && list.members.iter().any(|view| view.member.node.0 > NODES && view.replicas > 0) {
+            return Ok(rounds);
+        }
+        let pending = list.moves.first().map_or("the new node has no replicas", |pending| &pending.waiting_for);
+        anyhow::ensure!(started.elapsed() < JOIN_TIMEOUT, "the cluster did not rebalance in time: {pending}");
     }
 }
 
