@@ -34,6 +34,7 @@ mod network;
 mod permanent;
 mod power;
 mod retention;
+mod smoke;
 mod split;
 mod text;
 mod tier;
@@ -220,6 +221,7 @@ impl Bounds {
 pub fn all() -> &'static [Scenario] {
     static ALL: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
         let themes = [
+            smoke::SCENARIOS,
             network::SCENARIOS,
             gray::SCENARIOS,
             permanent::SCENARIOS,

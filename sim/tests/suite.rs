@@ -1,13 +1,15 @@
 //! The simulator's test suite. It verifies that runs are deterministic, random plans cause no
 //! violation, scenarios end as expected, fixed bugs stay fixed, and injected bugs are detected.
 //!
-//! Tests that simulate a run are marked `#[ignore]` because they need an optimised build of the
-//! simulator. `.ci/run --all simulator` creates that build.
+//! `cargo test` runs the smoke test scenarios. The other simulations are marked `#[ignore]`, because they
+//! need an optimised build. `.ci/run cluster` creates that build and runs them.
 
 #![allow(clippy::disallowed_methods, reason = "tests are the outermost layer")]
 
 use std::path::Path;
 use std::process::{Command, Output};
+
+use nethical_sim::run::Report;
 
 fn workspace() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in the workspace")
@@ -28,6 +30,55 @@ fn succeeds(arguments: &[&str]) -> String {
     let output = run(arguments);
     assert!(output.status.success(), "`nethical-sim {}` failed:\n{}", arguments.join(" "), printed(&output));
     printed(&output)
+}
+
+/// Runs one scenario in a new process, and returns its report.
+fn report_of(scenario: &str, options: &[&str]) -> Report {
+    let output = run(&[&["run", "--output", "json", "--scenario", scenario], options].concat());
+    serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {}", printed(&output)))
+}
+
+/// Asserts that `check` detects `bug`. `the_smoke_scenarios_end_as_expected` runs the same plan without it.
+fn assert_detected(bug: &str, scenario: &str, check: &str) {
+    let violations = report_of(scenario, &["--planted", bug]).violations;
+    assert!(violations.iter().any(|violation| violation.check == check), "{bug} caused only {violations:?}");
+}
+
+#[test]
+fn the_smoke_scenarios_end_as_expected() {
+    succeeds(&["scenarios", "smoke-", "--jobs", "4"]);
+}
+
+#[test]
+fn a_run_is_deterministic_and_its_timeline_names_the_command_that_repeats_it() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = directory.path().join("run.html");
+    let first = report_of("smoke-leader-crash", &["--seed", "7", "--html", &path.to_string_lossy()]);
+
+    let replay = ["run", "--seed", "7", "--scenario", "smoke-leader-crash"];
+    assert!(std::fs::read_to_string(path).expect("a timeline").contains(&replay.join(" ")));
+    let second = succeeds(&replay);
+    assert!(second.contains(&format!(" {}\n", first.digest)), "the first digest was {}:\n{second}", first.digest);
+}
+
+#[test]
+fn a_retry_that_is_decided_twice_is_detected() {
+    assert_detected("no-dedupe", "smoke-network-partition", "once");
+}
+
+#[test]
+fn a_write_that_is_acknowledged_before_its_sync_is_detected() {
+    assert_detected("acknowledge-before-sync", "smoke-power-loss", "log-durable");
+}
+
+#[test]
+fn a_hold_that_is_lost_in_a_handoff_is_detected() {
+    assert_detected("handoff-omits-holds", "smoke-handoff", "hold");
+}
+
+#[test]
+fn a_key_that_survives_an_erasure_is_detected() {
+    assert_detected("retired-kek-kept", "smoke-erasure", "erasure");
 }
 
 #[test]
