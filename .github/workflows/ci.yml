@@ -64,4 +64,4 @@ jobs:
       - uses: taiki-e/install-action@v2
         with:
           tool: cargo-nextest
-      - run: .ci/run --all simulator
+      - run: .ci/run simulator
