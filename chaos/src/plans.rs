@@ -3,7 +3,8 @@
 use crate::plan::Plan;
 
 /// The TOML source of each built-in plan.
-const PLANS: [&str; 30] = [
+const PLANS: [&str; 31] = [
+    include_str!("../plans/smoke.toml"),
     include_str!("../plans/rolling-restart.toml"),
     include_str!("../plans/join-and-leave.toml"),
     include_str!("../plans/kill-leaders.toml"),

@@ -85,6 +85,7 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
         Some(admin_ops) => take_steps(fleet, admin_ops, options).await,
         None => Vec::new(),
     };
+    eprintln!("waiting for the load to end and for the cluster to recover");
     let mut recovery = check::recovery(fleet).await;
     let mut regions = Vec::new();
     for (name, load) in names.iter().copied().zip(loads) {
@@ -105,6 +106,7 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
         Some(admin_ops) if recovery.seconds.is_some() => admin_ops.finish(fleet.listeners()).await,
         admin_ops => admin_ops.map(AdminOps::abandon).unwrap_or_default(),
     };
+    eprintln!("comparing the clients' journals with the audit trail");
     let responses = read_responses(directory, &names, &steps)?;
     let joined = load::join_journals(directory, &names).context("merging the journals")?;
     let idle_nodes = if plan.goals.all_nodes_decide { Some(check::idle_nodes(fleet, &joined).await?) } else { None };
