@@ -1,6 +1,7 @@
 //! Validates the fleet (the simulated machines) of a plan. Also derives its initial members, homes
 //! and topology, and the time limits that depend on network latency.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use anyhow::{anyhow, ensure};
@@ -58,7 +59,19 @@ impl FleetSpec {
         self.first_topology().expect("plans are checked to have valid homes")
     }
 
+    /// Caches the most recent result, because hashing all slots is slow without optimisation, and building
+    /// and checking the plans of one scenario needs the same topology many times.
     fn first_topology(&self) -> Result<Topology, String> {
+        thread_local! {
+            static LAST: RefCell<Option<(FleetSpec, Topology)>> = const { RefCell::new(None) };
+        }
+        LAST.with_borrow_mut(|last| match last {
+            Some((fleet, topology)) if fleet == self => Ok(topology.clone()),
+            _ => self.compute_first_topology().inspect(|topology| *last = Some((self.clone(), topology.clone()))),
+        })
+    }
+
+    fn compute_first_topology(&self) -> Result<Topology, String> {
         let mut round_trips = RoundTrips::new();
         for (from, to) in self.pairs().filter(|(from, to)| self.regions[*from] != self.regions[*to]) {
             let known = round_trips.entry(self.regions[from].clone()).or_default();
