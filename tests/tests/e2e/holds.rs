@@ -73,21 +73,21 @@ fn a_hold_with_a_misspelt_target_is_refused_with_a_suggestion_in_every_scope() {
 
 #[test]
 fn a_hold_on_a_target_that_has_not_appeared_yet_applies_once_it_appears() {
-    let cluster = Cluster::start_nodes(1, &["--partitions=12"]).expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(3).expect("a cluster");
     act(&cluster, "booking-bot", "search_flights");
     let order = ["agent", "quarantine", "airline", "night-bot"];
     assert_eq!(cluster.cli(1, &order).expect("it runs").0, NOBODY);
     assert_eq!(act(&cluster, "night-bot", "search_flights")["allowed"], true, "nothing was placed");
     let tool = ["hold", "place", "--tenant", "airline", "--tool", "wire"];
-    let (code, output) = cluster.cli(1, &tool).expect("it runs");
+    let (code, output) = cluster.cli(2, &tool).expect("it runs");
     assert_eq!(code, 0, "no known tool has a similar name: {output}");
     assert!(output.to_string().contains("ever used a tool `wire`"), "{output}");
     assert_eq!(act(&cluster, "booking-bot", "wire")["allowed"], false);
     // In a cluster without an admin token, placing a hold creates the tenant if it does not exist.
     let stranger = ["agent", "quarantine", "hotel", "desk", "--allow-unmatched"];
-    assert_eq!(cluster.cli(1, &stranger).expect("it runs").0, 0);
-    assert_eq!(cluster.cli(1, &["agent", "release", "hotel", "desk"]).expect("it runs").0, 0);
-    assert_eq!(cluster.cli(1, &["agent", "release", "hotel", "desk"]).expect("it runs").0, NOBODY);
+    assert_eq!(cluster.cli(3, &stranger).expect("it runs").0, 0);
+    assert_eq!(cluster.cli(3, &["agent", "release", "hotel", "desk"]).expect("it runs").0, 0);
+    assert_eq!(cluster.cli(3, &["agent", "release", "hotel", "desk"]).expect("it runs").0, NOBODY);
 }
 
 #[test]

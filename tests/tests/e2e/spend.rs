@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 
 use nethical_tests::cluster::Cluster;
-use nethical_tests::required_path;
+use nethical_tests::{required_path, shared};
 
 fn ok(cluster: &Cluster, command_line: &str) -> Value {
     let (code, answer) = cluster.cli(1, &command_line.split(' ').collect::<Vec<_>>()).expect("the command line runs");
@@ -91,7 +91,7 @@ fn the_csv_has_one_row_per_model_call_and_adds_up_to_the_statistics() {
 /// and the unleased rest of the budget, because neither is large enough alone.
 #[test]
 fn a_call_that_fits_into_the_rest_of_a_shared_budget_is_allowed() {
-    let cluster = &Cluster::start_nodes(1, &["--partitions=12"]).expect("a cluster");
+    let cluster = &shared::cluster();
     ok(cluster, "tenant put thrifty");
     ok(cluster, "limit set thrifty words --budget 750 --unit tokens --window 3650d --key tenant");
     let cost = json!({ "tokens": { "reserve": 480, "ttl_s": 600 } });
