@@ -29,7 +29,8 @@ fn verdicts(machines: &Machines) -> Vec<String> {
         let action = format!(r#"{{"tenant":"shop","agent_id":"a","kind":"tool_call","name":"{tool}"}}"#);
         let curl = "curl -s --noproxy '*' -H \"Authorization: Bearer $NETHICAL_TOKEN\" $NETHICAL_ENDPOINT/v1/decisions";
         let decision: serde_json::Value =
-            serde_json::from_str(&machines.ok(&format!("{curl} --json '{action}'"))).expect("JSON");
+            serde_json::from_str(&machines.ok(&format!("{curl} -H content-type:application/json -d '{action}'")))
+                .expect("JSON");
         decision["verdict"].as_str().unwrap_or_else(|| panic!("{decision}")).to_owned()
     };
     ["refund", "export", "search", "search", "search"].map(verdict).to_vec()

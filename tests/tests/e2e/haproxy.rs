@@ -43,7 +43,7 @@ fn decide(client: &str, key: &str, count: usize) -> String {
     format!(
         r#"for _ in $(seq {count}); do curl -s --noproxy '*' --cacert public.pem --interface {client} -o /dev/null \
         -w '%{{http_code}} ' -H "Authorization: Bearer {key}" -H 'X-Forwarded-For: 127.0.0.8' \
-        --json '{{"agent_id": "a", "kind": "tool_call", "name": "find"}}' $NETHICAL_ENDPOINT/v1/decisions; done"#
+        -H content-type:application/json -d '{{"agent_id": "a", "kind": "tool_call", "name": "find"}}' $NETHICAL_ENDPOINT/v1/decisions; done"#
     )
 }
 

@@ -70,7 +70,7 @@ fn an_alarm_survives_a_restart() {
         "args":{"command":"nethical hook uninstall"}}"#;
     machines.ok(&format!(
         "nethical tenant put shop && curl -sf --noproxy '*' -H \"Authorization: Bearer $NETHICAL_TOKEN\" \
-         --json '{action}' $NETHICAL_ENDPOINT/v1/decisions"
+         -H content-type:application/json -d '{action}' $NETHICAL_ENDPOINT/v1/decisions"
     ));
     machines.until("ls n1/state", "alarms");
     let before = machines.json("nethical stats alarms");

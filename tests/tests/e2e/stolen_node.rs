@@ -115,7 +115,7 @@ fn a_node_refuses_a_rotation_while_it_runs_another() {
 
     let curl = "curl -s --noproxy '*' --parallel --parallel-immediate -H \"Authorization: Bearer $NETHICAL_TOKEN\"";
     let urls = " $NETHICAL_ENDPOINT/v1/cluster/keys/rotate".repeat(8);
-    let responses = machines.ok(&format!("{curl} --json '{{}}' {urls}"));
+    let responses = machines.ok(&format!("{curl} -H content-type:application/json -d '{{}}' {urls}"));
 
     assert!(responses.contains("another rotation is in progress"), "{responses}");
     assert!(responses.contains("ca_certificate"), "one of the rotations succeeds: {responses}");

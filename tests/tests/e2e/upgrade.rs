@@ -28,7 +28,7 @@ fn rounds_retry_time(machines: &Machines, url: &str) -> bool {
     let retry_after_ms = || {
         let action = r#"{"tenant":"probe","agent_id":"a","kind":"tool_call","name":"t'$$'"}"#;
         let printed = machines.ok(&format!(
-            "curl -s --noproxy '*' -H \"Authorization: Bearer $NETHICAL_TOKEN\" --json '{action}' {url}/v1/decisions"
+            "curl -s --noproxy '*' -H \"Authorization: Bearer $NETHICAL_TOKEN\" -H content-type:application/json -d '{action}' {url}/v1/decisions"
         ));
         let decision: Value = serde_json::from_str(&printed).expect("JSON");
         decision["retry_after_ms"].as_u64()
