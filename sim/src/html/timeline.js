@@ -187,7 +187,9 @@ function layout() {
     lane(48 + groups.length * 15 + (groups.length ? 4 : 0), drawNode, `${groups.length ? '▾' : '▸'} Node ${n.n}`, { n, groups });
   }
   if (admin.length || ticks.length) lane(24, drawAdmin, 'Administrator');
-  for (const of of clientList) lane(of.rows * 9 + 9, drawClient, `Client ${of.name}`, { of });
+  // The checks after the workload send their requests as client u32::MAX.
+  const clientLabel = ({ name }) => (Number(name) === 0xffffffff ? 'Final checks' : `Client ${name}`);
+  for (const of of clientList) lane(of.rows * 9 + 9, drawClient, clientLabel(of), { of });
   if (!lanes.length) lane(60, () => {}, 'No events');
   const box = $('lanes'), focused = document.activeElement?.dataset?.node;
   box.replaceChildren(); box.style.height = H + 'px';
