@@ -57,6 +57,7 @@ mod sla;
 mod spend;
 mod split;
 mod stolen_node;
+mod submit;
 mod suites;
 mod summaries;
 mod tail;

@@ -94,12 +94,19 @@ impl TargetArgs {
     }
 
     /// Returns the CA certificates in `--ca`. If the flag has its default value, the profile's CA
-    /// takes precedence for the profile's endpoints.
+    /// takes precedence for the profile's endpoints, and a development cluster's CA for its endpoints.
     fn roots(&self) -> anyhow::Result<Vec<CertificateDer<'static>>> {
         match Profile::covering(self.endpoints()).filter(|_| self.ca == Path::new(CA_DEFAULT)) {
             Some(Profile { ca: Some(pem), .. }) => certificates::load_certificates(&pem),
             Some(_) if self.protocol() == Protocol::Http => Ok(certificates::of_machine()),
-            _ => certificates::load_certificates(&read_ca(&self.ca)?),
+            _ => certificates::load_certificates(&read_ca(&self.ca_path())?),
+        }
+    }
+
+    fn ca_path(&self) -> PathBuf {
+        match self.endpoints().iter().find_map(|endpoint| local::development_cluster(endpoint)) {
+            Some(cluster) if self.ca == Path::new(CA_DEFAULT) => cluster.data.join("ca/ca.pem"),
+            _ => self.ca.clone(),
         }
     }
 
