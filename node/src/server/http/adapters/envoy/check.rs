@@ -31,7 +31,7 @@ const SHARE_USED: f64 = 0.9;
 
 /// The [`Layout`]s that are used to count the fields of a `CheckRequest` and its nested messages.
 pub static REQUEST: Layout = Layout(&[(1, &ATTRIBUTES)]);
-static ATTRIBUTES: Layout = Layout(&[(1, &FLAT), (2, &FLAT), (4, &PROXIED_REQUEST), (11, &METADATA), (13, &METADATA)]);
+static ATTRIBUTES: Layout = Layout(&[(1, &FLAT), (4, &PROXIED_REQUEST), (11, &METADATA)]);
 static PROXIED_REQUEST: Layout = Layout(&[(2, &HTTP_REQUEST)]);
 static HTTP_REQUEST: Layout = Layout(&[(13, &FLAT)]);
 static METADATA: Layout = Layout(&[(1, &METADATA_ENTRY)]);
