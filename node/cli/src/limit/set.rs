@@ -91,7 +91,8 @@ fn description(spec: &LimitSpec) -> String {
                 .to_owned(),
         ),
         LimitKind::Rate { .. } if !spec.key.contains(&KeyPart::Agent) && spec.agent.is_empty() => {
-            sentences.push("A burst that agents share is reduced by one second's refill, rounded up.".to_owned());
+            let note = "If the tenant is spread over partitions, the burst is reduced by one second's refill.";
+            sentences.push(note.to_owned());
         }
         _ => {}
     }
