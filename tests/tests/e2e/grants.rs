@@ -96,7 +96,7 @@ fn a_grant_from_a_closed_prompt_covers_only_its_project_danger_and_object() {
 
 #[test]
 fn revoking_a_grant_leaves_no_approval_behind() {
-    let cluster = Cluster::start_one_node().expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(1).expect("a cluster");
     let read = || shell(&cluster, "coder", SHOP, "cat .env");
     let grant = always(&cluster, &read());
     assert_eq!(ok(&cluster, &["approval", "list"])["approvals"], json!([]));
@@ -174,7 +174,7 @@ fn a_revocation_names_the_grants_that_share_a_target() {
 
 #[test]
 fn a_grant_closes_an_approval_that_was_approved_but_not_used() {
-    let cluster = Cluster::start_one_node().expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(1).expect("a cluster");
     let read = || shell(&cluster, "coder", SHOP, "cat .env");
     let asked = read();
     ok(&cluster, &["approval", "approve", asked["approval"]["id"].as_str().expect("an approval"), "--approver", "ann"]);
@@ -187,7 +187,7 @@ fn a_grant_closes_an_approval_that_was_approved_but_not_used() {
 
 #[test]
 fn a_grant_with_an_erased_scope_is_listed_as_such_and_can_be_revoked() {
-    let cluster = Cluster::start_one_node().expect("a cluster");
+    let cluster = Cluster::start_three_nodes_in_zones(1).expect("a cluster");
     let grant = always(&cluster, &shell(&cluster, "retired", SHOP, "cat .env"));
     ok(&cluster, &["audit", "erase", "--tenant", "default", "--agent", "retired"]);
 
