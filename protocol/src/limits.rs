@@ -107,6 +107,11 @@ pub const DETECTOR_ENTITY_BYTES_MAX: usize = 64;
 pub const ACTORS_PER_GROUP_MAX: usize = 16_384;
 /// Idle time after which the leader evicts an agent from memory.
 pub const ACTOR_IDLE_MS: u64 = 60_000;
+/// Maximum memory of a partition's sessions. A short conversation uses about 1 KB, and the longest
+/// 46 KB. Beyond this limit, sessions are evicted and their further actions are blocked.
+pub const SESSIONS_BYTES_MAX: usize = 160 * 1024 * 1024;
+/// Idle time after which a partition deletes the state of an agent's session (30 days).
+pub const SESSION_IDLE_S: u64 = 30 * 86_400;
 
 /// Default deadline of a request.
 pub const DEADLINE_DEFAULT_MS: u64 = 5_000;
@@ -366,7 +371,7 @@ pub const SEARCH_SEGMENTS_MAX: usize = 1_024;
 /// Maximum size of a partition's records that have been applied but not yet written to audit
 /// segments. Beyond this limit, the node rejects new actions.
 pub const SEAL_LAG_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// Maximum number of agents whose history a partition stores (about 750 B each, 98 MB in total).
+/// Maximum number of agents whose history a partition stores (about 640 B each, 84 MB in total).
 /// Beyond this limit, idle agents are evicted from the tenant that has the most agents, and they
 /// are treated as new if they return. Agents that are under a hold or terminated are never evicted.
 pub const AGENTS_PER_GROUP_MAX: usize = 131_072;

@@ -1,5 +1,5 @@
 //! The ledger's state for one agent: its status, kill-switch hold, risk profile, behaviour profile
-//! and counters. This state is called the agent's *entry*. An entry takes about 750 B and must not
+//! and counters. This state is called the agent's *entry*. An entry takes about 640 B and must not
 //! exceed 1 KiB.
 //!
 //! Entries change only when a command is applied. An entry's [`AgentEntry::version`] is a digest of
@@ -80,24 +80,20 @@ pub struct AgentEntry {
     pub first_ns: u64,
     /// Log time of the agent's last decision or hold, in nanoseconds.
     pub last_ns: u64,
-    /// Number of actions that have added to the agent's taint-tracking state ([`crate::taint`]).
-    pub shown: u32,
 }
 
 const _: () = assert!(size_of::<AgentKey>() + size_of::<AgentEntry>() <= 1_024, "an idle agent costs at most 1 KiB");
 
 impl AgentEntry {
-    /// Returns a digest of the state that policy can see: the status, epoch, risk tier and taint
-    /// state.
+    /// Returns a digest of the state that policy can see: the status, epoch and risk tier.
     ///
     /// The digest is the first 8 bytes of the SHA-256 of `"nethical agent version 1"`, the status,
-    /// the epoch (little endian), the tier and the `shown` counter (little endian).
+    /// the epoch (little endian) and the tier.
     pub fn version(&self) -> [u8; 8] {
-        let mut seen = *b"nethical agent version 1..............";
+        let mut seen = *b"nethical agent version 1..........";
         seen[24] = self.status as u8;
         seen[25..33].copy_from_slice(&self.epoch.to_le_bytes());
         seen[33] = self.risk.tier() as u8;
-        seen[34..38].copy_from_slice(&self.shown.to_le_bytes());
         let digest = Sha256::digest(seen);
         let mut version = [0; 8];
         version.copy_from_slice(&digest[..8]);
@@ -246,7 +242,6 @@ mod tests {
             AgentEntry { status: AgentStatus::Restricted, ..fresh },
             AgentEntry { epoch: 1, ..fresh },
             AgentEntry { risk: RiskProfile { score: 250, ..fresh.risk }, ..fresh },
-            AgentEntry { shown: 1, ..fresh },
         ];
         for entry in changed {
             assert_ne!(entry.version(), fresh.version(), "{entry:?}");
@@ -257,7 +252,7 @@ mod tests {
 
     /// The expected version digest of a new agent. Nodes that run different releases compare these
     /// digests, so a change to the digest requires a new cluster version.
-    const PINNED: &str = "1e0758e08318ee78";
+    const PINNED: &str = "49a86979a59b03b5";
 
     #[test]
     fn only_an_idle_agent_with_a_clean_history_is_deleted() {

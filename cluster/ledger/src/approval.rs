@@ -25,6 +25,7 @@ use nethical_protocol::probe;
 use crate::agent::AgentKey;
 use crate::command::{ApprovalPatternV1, ApprovalScopeV1};
 use crate::outcome::ApprovalState;
+use crate::sessions::SessionKey;
 use crate::share::{FairMap, TenantOwned};
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -45,6 +46,10 @@ pub struct ApprovalKey {
 pub struct Approval {
     /// The agent whose action was escalated.
     pub agent: AgentKey,
+    /// Keyed id of the action's user, or [`KeyedId::NONE`].
+    pub user: KeyedId,
+    /// Keyed id of the action's session, or [`KeyedId::NONE`].
+    pub session: KeyedId,
     /// Keyed digest of the exact action.
     pub digest: KeyedId,
     /// Kind of the action.
@@ -69,6 +74,10 @@ pub struct Approval {
 }
 
 impl Approval {
+    pub(crate) fn session_key(&self) -> SessionKey {
+        SessionKey::new(self.agent, self.session, self.user)
+    }
+
     /// Returns the log time of the approval's next timer. This is the expiry time, or the deletion
     /// time if the expiry time has passed.
     pub fn due_ns(&self, now_ns: u64) -> u64 {

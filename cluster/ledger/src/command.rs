@@ -29,6 +29,7 @@ use nethical_protocol::version::ClusterVersion;
 
 use crate::delivery::{CursorV1, NoticeV1};
 use crate::file_state::FileState;
+use crate::sessions::SessionKey;
 use crate::subject::{BodyEncryptionV1, KeyUseV1, PunctureV1, RewrapV1, RotationV1};
 
 impl HeaderV1 {
@@ -399,6 +400,8 @@ pub struct DecideV1 {
     /// Version of the agent state that policy evaluation saw
     /// ([`crate::ledger::Ledger::agent_version`]).
     pub agent_version: [u8; 8],
+    /// Version of the session state that the evaluation saw ([`crate::taint::Session::version`]).
+    pub session_version: u32,
     /// Results of the detectors and of policy evaluation, which the leader computes before it
     /// proposes the command.
     pub evaluation: EvaluationV1,
@@ -510,6 +513,11 @@ pub struct CostV1 {
 }
 
 impl DecideV1 {
+    /// Returns the key of the action's session.
+    pub fn session_key(&self) -> SessionKey {
+        SessionKey::new(self.actor, self.session, self.user)
+    }
+
     /// Returns `true` if any of the action's costs is reserved.
     pub fn reserves(&self) -> bool {
         self.costs.iter().any(|cost| cost.is_reserved)

@@ -39,9 +39,10 @@ use crate::quota::table::Limit;
 use crate::quota::whole::{LimitUsageV1, TotalUsageV1};
 use crate::quota::{BucketKey, Quota, Subject};
 use crate::retention::Retention;
+use crate::sessions::{SessionKey, SessionTable};
 use crate::share::FairMap;
 use crate::subject::Subjects;
-use crate::taint::{Session, TaintTracker};
+use crate::taint::Session;
 
 mod census;
 mod charge;
@@ -127,7 +128,7 @@ pub enum ExpiredKindV1 {
 
 /// The replicated state of one partition.
 ///
-/// The ledger uses about 750 B per agent, 110 B per counter (up to 600 B for a rolling window) and
+/// The ledger uses about 640 B per agent, 110 B per counter (up to 600 B for a rolling window) and
 /// 100 B per deduplication record. Tenants share the capacity of each of these tables
 /// ([`crate::share`]). Cloning a ledger copies all of its state.
 #[derive(Debug, Clone)]
@@ -161,7 +162,7 @@ pub struct Ledger {
     pub(crate) releases: BTreeMap<AgentKey, ReleaseApprovals>,
     pub(crate) subjects: Subjects,
     pub(crate) retention: Retention,
-    pub(crate) origins: TaintTracker,
+    pub(crate) sessions: SessionTable,
     pub(crate) destinations: DestinationTable,
     pub(crate) deliveries: Deliveries,
     /// The pages received so far in a state transfer from another partition.
@@ -210,7 +211,7 @@ impl Ledger {
             releases: BTreeMap::new(),
             subjects: Subjects::default(),
             retention: Retention::default(),
-            origins: TaintTracker::default(),
+            sessions: SessionTable::default(),
             destinations: DestinationTable::default(),
             deliveries: Deliveries::default(),
             staged: Vec::new(),
@@ -363,11 +364,11 @@ impl Ledger {
     }
 
     /// Returns the taint-tracking state of a session, which is empty for an unknown session.
-    pub fn shown(&self, actor: &ActorKeys, session: KeyedId) -> Arc<Session> {
+    pub fn session(&self, key: &SessionKey) -> Arc<Session> {
         // Most sessions have no taint state. Sharing one empty value avoids an allocation per
         // action.
         static EMPTY: LazyLock<Arc<Session>> = LazyLock::new(Arc::default);
-        self.origins.of(&(*actor, session)).unwrap_or(&EMPTY).clone()
+        self.sessions.get(key).map_or(&*EMPTY, |entry| &entry.taint).clone()
     }
 
     /// Returns the conditions for releasing an agent and the approvals given so far, or `None` if

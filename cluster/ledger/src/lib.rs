@@ -24,6 +24,7 @@ pub mod outcome;
 pub mod ownership;
 pub mod quota;
 pub mod retention;
+pub mod sessions;
 pub mod share;
 pub mod snapshot;
 pub mod subject;

@@ -174,6 +174,8 @@ pub enum Stale {
     Policy,
     /// The part of the agent's state that policy can see has changed.
     Agent,
+    /// The session's taint-tracking state has changed.
+    Session,
     /// No policy bundle is active.
     NoPolicy,
     /// The audit body was encrypted with a key that is no longer the current key of the agent or
@@ -265,6 +267,8 @@ pub enum ReasonV1 {
     /// This monetary limit applies to the model call, but the call has no cost in the limit's
     /// currency.
     Unpriced(LimitNumber),
+    /// The session's history was evicted, so the action cannot be checked against it.
+    SessionEvicted,
 }
 
 /// An approval that was answered or has expired.

@@ -37,7 +37,7 @@ use crate::quota::BucketKey;
 use crate::quota::bucket::Bucket;
 use crate::quota::lease::{Account, Share};
 use crate::quota::reservation::{Reservation, ReservationKey};
-use crate::taint::{Session, SessionKey};
+use crate::sessions::{SessionEntry, SessionKey, Tombstones};
 
 mod approvals;
 mod requests;
@@ -106,8 +106,9 @@ struct SnapshotV2 {
     quarantine: Vec<(ControlRevision, QuarantineFact)>,
     subjects: subjects::SubjectsV1,
     retention: retention::RetentionV1,
-    /// The taint-tracking state of each session.
-    origins: Vec<(SessionKey, Session)>,
+    sessions: Vec<(SessionKey, SessionEntry)>,
+    sessions_swept_to: Option<SessionKey>,
+    tombstones: Tombstones,
     destinations: Vec<(AgentKey, KnownDestinations)>,
     staged: Vec<u8>,
     ownership: Ownership,
@@ -204,7 +205,9 @@ impl Ledger {
             quarantine: self.quarantine.iter().collect(),
             subjects: subjects::record(&self.subjects),
             retention: retention::record(&self.retention),
-            origins: pairs(self.origins.iter()),
+            sessions: pairs(self.sessions.iter()),
+            sessions_swept_to: self.sessions.swept_to,
+            tombstones: self.sessions.tombstones.clone(),
             destinations: pairs(self.destinations.iter()),
             staged: self.staged.clone(),
             ownership: self.ownership.clone(),
@@ -254,12 +257,17 @@ impl Ledger {
         record.quarantine.into_iter().for_each(|(revision, fact)| ledger.quarantine.set(revision, fact));
         ledger.subjects = subjects::read(record.subjects)?;
         ledger.retention = retention::read(record.retention)?;
-        for (key, held) in record.origins {
-            if !held.is_valid() {
+        for (key, held) in record.sessions {
+            if !held.taint.is_valid() {
                 return Err(contents("a session's record of values from untrusted content has an invalid size"));
             }
-            ledger.origins.restore(key, held);
+            ledger.sessions.insert(key, held);
         }
+        if !record.tombstones.is_valid() {
+            return Err(contents("a filter of evicted sessions has an invalid size"));
+        }
+        ledger.sessions.tombstones = record.tombstones;
+        ledger.sessions.swept_to = record.sessions_swept_to;
         for (agent, known) in record.destinations {
             if !known.is_valid() {
                 return Err(contents("an agent has too many known destinations"));

@@ -374,6 +374,11 @@ fn reason_text(view: &ControlView, recorded: &DecisionLeaf, kind: u8, number: u6
             let detail = "the agent or its tenant has too many open reservations; settle or release some of them";
             ("reservations-full", detail.to_owned())
         }
+        reason::SESSION_EVICTED => {
+            let detail = "the history of this session was evicted from a full session table, so its actions cannot \
+                be checked; start a new conversation with a new session id";
+            ("session-evicted", detail.to_owned())
+        }
         reason::AUTOMATIC_HOLD => {
             let position = number & 0xff;
             let revision = number >> 8;

@@ -85,6 +85,7 @@ fn decide_command() -> DecideV1 {
         policy_rev: ControlRevision(2),
         by_canary: false,
         agent_version,
+        session_version: 0,
         evaluation: Default::default(),
         body_commitment: [0; 32],
         review: Default::default(),

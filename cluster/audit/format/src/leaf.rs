@@ -271,6 +271,8 @@ pub mod reason {
     pub const APPROVAL_MISMATCH: u8 = 22;
     /// An always-allow grant lifted the escalation. The value is the grant's id.
     pub const GRANTED: u8 = 23;
+    /// The session's history was evicted from a full table. The value is 0.
+    pub const SESSION_EVICTED: u8 = 24;
 }
 
 /// The state of one limit, as recorded in a decision.

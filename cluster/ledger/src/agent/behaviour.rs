@@ -37,7 +37,6 @@ mod pace;
 mod size;
 pub mod stats;
 
-use labels::LabelFlow;
 use mix::ToolMix;
 use novelty::Novelty;
 use pace::RateProfile;
@@ -46,6 +45,7 @@ use size::Sizes;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub(crate) use labels::SessionLabels;
 pub use labels::{LABELS, SENSITIVE, label_bits};
 
 /// Finding: the agent used a combination of tool and resource that is new to it.
@@ -112,8 +112,8 @@ pub struct ActionSample {
     pub tool: KeyedId,
     /// Keyed id of the resource, or [`KeyedId::NONE`] if the action has none.
     pub resource: KeyedId,
-    /// Keyed id of the session, or [`KeyedId::NONE`] if the action has none.
-    pub session: KeyedId,
+    /// Labels of the data that the session has read before, as bits of [`LABELS`].
+    pub session_labels: u16,
     /// Properties of the action's content, such as its size, which were extracted when the action
     /// was evaluated.
     pub facts: ActionFactsV1,
@@ -121,7 +121,7 @@ pub struct ActionSample {
     pub content: [u8; 8],
 }
 
-/// An agent's behavioural baseline. It takes about 460 bytes. Snapshots store this struct directly,
+/// An agent's behavioural baseline. It takes about 330 bytes. Snapshots store this struct directly,
 /// so its layout must not change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Behaviour {
@@ -129,7 +129,6 @@ pub struct Behaviour {
     pace: RateProfile,
     sizes: Sizes,
     mix: ToolMix,
-    flow: LabelFlow,
     again: RepeatRun,
 }
 
@@ -144,7 +143,7 @@ impl Behaviour {
             (SIZE, self.sizes.judge(seen)),
             (GROWTH, self.sizes.check_growth(seen)),
             (DRIFT, self.mix.judge()),
-            (EXFILTRATION, self.flow.judge(now_ns, seen)),
+            (EXFILTRATION, labels::exfiltration(seen)),
             (REPETITION, self.again.judge(now_ns, seen)),
         ];
         let found = found.into_iter().filter_map(|(detector, severity)| Some((detector, severity?)));
@@ -153,18 +152,11 @@ impl Behaviour {
 
     /// Adds an action to the baseline. Call this after [`Behaviour::judge`], and only if the action
     /// was allowed.
-    pub fn learn(&mut self, now_ns: u64, seen: &ActionSample) {
+    pub fn learn(&mut self, seen: &ActionSample) {
         self.novelty.learn(seen);
         self.pace.learn();
         self.sizes.learn(seen);
         self.mix.learn(seen);
-        self.flow.learn(now_ns, seen);
-    }
-
-    /// Returns the labels of the data that the session has read, as bits of [`LABELS`]. Labels that
-    /// have expired by `now_ns` are omitted.
-    pub fn labels(&self, now_ns: u64, session: KeyedId) -> u16 {
-        self.flow.labels(now_ns, session)
     }
 
     /// Predicts the agent's count of consecutive repeated calls, assuming that its next action has

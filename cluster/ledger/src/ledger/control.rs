@@ -99,6 +99,7 @@ impl Ledger {
     pub(super) fn delete_tenant(&mut self, revision: ControlRevision, tenant: KeyedId) {
         self.tenants.remove(&tenant);
         self.destinations.forget_tenant(tenant);
+        self.sessions.split_off(|agent| agent.tenant == tenant);
         self.quarantine.set(revision, QuarantineFact { tenant, rules: Vec::new() });
         let own: Vec<_> = self.agents.keys().filter(|key| key.tenant == tenant).copied().collect();
         for key in own {

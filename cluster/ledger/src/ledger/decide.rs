@@ -19,14 +19,15 @@
 //!    know it yet.
 //! 4. *Patterns*: limits, holds and the assignment of agents to homes can use name patterns. The
 //!    proposer must have known all active patterns when it built the command.
-//! 5. *Agent version and keys*: the evaluation must match the agent's current state, and the body
-//!    of the audit record must be encrypted with the current keys.
+//! 5. *Versions and keys*: the evaluation must match the current state of the agent and the session, and
+//!    the body of the audit record must be encrypted with the current keys.
 //! 6. An action that passes these checks is decided and gets an audit leaf, whatever its verdict.
 //!
 //! [`super::judge`] implements the checks from step 3 onwards and computes the verdict. It does not
 //! modify the state, so dry runs can use it too. This module applies the effects of a decision.
 
 use nethical_protocol::decision::{AgentStatus, Verdict};
+use nethical_protocol::limits::SESSIONS_BYTES_MAX;
 use nethical_protocol::{probe, sometimes};
 
 use super::Ledger;
@@ -99,21 +100,25 @@ impl Ledger {
             self.destinations.learn(self.now_ns, decide.actor, &decide.destinations);
         }
         self.apply_review(decide, review, decided.verdict);
+        self.store_session(decide, decided.verdict);
         self.take_keys(decide);
         self.sweep_agents(SWEPT_PER_DECISION);
         OutcomeV1::Decided(DecidedV1 { quota, ahead, ..decided })
     }
 
-    /// Stores the agent's updated entry and updates the expiry timer of its hold. Also adds the
-    /// action's values to the session's taint-tracking state, which records where each value came
-    /// from.
+    /// Updates the action's session, and keeps the session table within its capacity.
+    fn store_session(&mut self, decide: &DecideV1, verdict: Verdict) {
+        self.sessions.record(self.now_ns, decide, verdict, self.next_leaf);
+        self.sessions.sweep(self.now_ns, SWEPT_PER_DECISION);
+        if self.sessions.bytes() > SESSIONS_BYTES_MAX {
+            let open = self.approvals.iter().filter(|(_, approval)| approval.state.is_open());
+            self.sessions.evict(SESSIONS_BYTES_MAX, &open.map(|(_, approval)| approval.session_key()).collect());
+        }
+    }
+
+    /// Stores the agent's updated entry and updates the expiry timer of its hold.
     fn store_agent(&mut self, decide: &DecideV1, agent: AgentEntry, verdict: Verdict) {
         let key = decide.actor;
-        if let Some(marks) = &decide.marks {
-            sometimes!(true, "taint tracking recorded an observation");
-            self.origins.learn(self.now_ns, (key, decide.session), marks, self.next_leaf);
-            self.origins.flag(&(key, decide.session), &marks.flagged, verdict, decide.review.digest);
-        }
         sometimes!(verdict == Verdict::Terminate, "an agent was terminated");
         let before = self.agents.insert(key, agent);
         if verdict == Verdict::Terminate && before.is_none_or(|before| before.status != AgentStatus::Terminated) {

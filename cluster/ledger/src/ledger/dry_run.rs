@@ -61,6 +61,7 @@ pub fn plain_command(evaluation: EvaluationV1, kind: ActionKind, actor: ActorKey
         policy_rev: POLICY_REV,
         by_canary: false,
         agent_version,
+        session_version: 0,
         evaluation,
         body_commitment: [0; 32],
         region_in_cluster: KeyedId::NONE,

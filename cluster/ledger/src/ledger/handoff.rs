@@ -198,7 +198,7 @@ impl Ledger {
         }
         part.dedup = self.dedup.split_off(is_moved, own);
         part.orders = self.orders.split_off(is_moved, own);
-        part.origins = self.origins.split_off(|agent| is_moved(agent.slot));
+        part.sessions = self.sessions.split_off(|agent| is_moved(agent.slot));
         part.destinations = self.destinations.split_off(|agent| is_moved(agent.slot));
         part
     }
@@ -208,13 +208,10 @@ impl Ledger {
     fn erase_missed(&mut self, revision: ControlRevision, tenant: KeyedId, subject: Option<KeyedId>) {
         match subject {
             Some(subject) => {
-                self.origins.forget(tenant, subject);
+                self.sessions.forget(tenant, subject);
                 self.destinations.forget(tenant, subject);
             }
-            None => {
-                self.delete_tenant(revision, tenant);
-                self.origins.split_off(|agent| agent.tenant == tenant);
-            }
+            None => self.delete_tenant(revision, tenant),
         }
     }
 
@@ -238,7 +235,7 @@ impl Ledger {
             self.dedup.absorb(part.dedup);
         }
         self.orders.absorb(part.orders);
-        self.origins.absorb(&part.origins);
+        self.sessions.absorb(part.sessions);
         for (agent, known) in part.destinations.iter() {
             self.destinations.insert(*agent, known.clone());
         }

@@ -133,6 +133,10 @@ impl Ledger {
             sometimes!(true, "the agent changed while its action was evaluated");
             return Err(DecideRejection::Stale(Stale::Agent));
         }
+        let session_version = self.sessions.get(&decide.session_key()).map_or(0, |entry| entry.taint.version);
+        if session_version != decide.session_version && !accepts_stale {
+            return Err(DecideRejection::Stale(Stale::Session));
+        }
         self.check_keys(decide).map_err(DecideRejection::Stale)?;
         Ok(agent)
     }
@@ -152,7 +156,8 @@ impl Ledger {
         mut before: AgentEntry,
         judgement: QuotaCheck,
     ) -> PendingDecision {
-        let findings = before.behaviour.judge(now_ns, &sample_of(decide));
+        let session_labels = self.sessions.get(&decide.session_key()).map_or(0, |entry| entry.labels.at(now_ns));
+        let findings = before.behaviour.judge(now_ns, &ActionSample { session_labels, ..sample_of(decide) });
         let assessment = before.risk.assess(now_ns, &decide.evaluation, &findings);
         let holds = judgement.holds();
         let is_full = decide.reserves() && !self.may_reserve(decide, &holds);
@@ -224,6 +229,9 @@ impl Ledger {
         {
             say(Verdict::Block, ReasonV1::Unpriced(limit));
         }
+        if self.sessions.is_evicted(&decide.session_key()) {
+            say(Verdict::Block, ReasonV1::SessionEvicted);
+        }
         if reservations_full {
             say(Verdict::Block, ReasonV1::ReservationsFull);
         }
@@ -247,7 +255,6 @@ impl Ledger {
         verdict: Verdict,
         tripped: Option<TriggeredRule>,
     ) -> AgentEntry {
-        agent.shown = agent.shown.wrapping_add(u32::from(decide.marks.is_some()));
         if agent.actions == 0 {
             agent.first_ns = now_ns;
         }
@@ -259,7 +266,7 @@ impl Ledger {
             agent.watch.count(assessment);
         }
         if verdict.is_allowed() {
-            agent.behaviour.learn(now_ns, &sample_of(decide));
+            agent.behaviour.learn(&sample_of(decide));
         }
         if let Some(tripped) = tripped {
             // Quarantine rules are written by tenants. An automatic hold therefore has only the
@@ -317,7 +324,7 @@ pub(super) fn sample_of(decide: &DecideV1) -> ActionSample {
         kind: decide.kind,
         tool: decide.tool,
         resource: decide.resource,
-        session: decide.session,
+        session_labels: 0,
         facts: decide.evaluation.facts,
         content: decide.request.content,
     }

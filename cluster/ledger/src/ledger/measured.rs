@@ -80,7 +80,6 @@ fn benign_agents_stay_low_risk_and_rarely_anomalous_over_10_000_actions() {
             decide.kind = seen.kind;
             decide.tool = seen.tool;
             decide.resource = seen.resource;
-            decide.session = seen.session;
             decide.request.content = number.to_le_bytes();
             // Add an occasional low-severity finding. The agent runs without human supervision, and
             // some of its actions are marked as privileged.

@@ -168,6 +168,8 @@ impl Ledger {
                 let key = ApprovalKey { slot: decide.actor.slot, leaf_index };
                 let opened = Approval {
                     agent: decide.actor,
+                    user: decide.user,
+                    session: decide.session,
                     digest: decide.review.digest,
                     kind: decide.kind,
                     policy_rev: decide.policy_rev,
@@ -211,7 +213,7 @@ impl Ledger {
             let leaf_index = self.next_leaf;
             if response.approves {
                 self.widen(key, &known, &response.reach);
-                self.origins.approve(&known.agent, known.digest);
+                self.sessions.approve(&known.session_key(), known.digest);
             }
             if state == ApprovalState::Denied {
                 self.count_denial(&known);

@@ -43,6 +43,7 @@ impl Ledger {
             self.reservations.insert(key, held);
         }
         self.approvals.rewind(now_ns);
+        self.sessions.rewind(now_ns);
         self.ownership.arrivals_ns.iter_mut().for_each(clamp);
         self.rewind_released(now_ns);
         self.now_ns = now_ns;

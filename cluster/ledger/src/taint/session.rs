@@ -47,6 +47,8 @@ pub struct Taint {
 pub struct Session {
     /// Log time of the latest change, in nanoseconds since the Unix epoch.
     pub at_ns: u64,
+    /// Number of updates. An evaluation that saw a different number is stale.
+    pub version: u32,
     trusted: Vec<WordHash>,
     listed: Vec<WordHash>,
     fields: Vec<WordHash>,
@@ -81,16 +83,24 @@ impl Session {
             && self.older.iter().all(|filter| matches!(filter.len(), 0 | FILTER_WORDS))
     }
 
+    /// Returns the approximate memory of the lists and filters. It is the same on every platform.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        let words = self.trusted.len() + self.listed.len() + self.fields.len() + self.tools.len();
+        let filter_words = self.older[0].len() + self.older[1].len();
+        4 * words + 8 * filter_words + 16 * self.tainted.len() + 24 * (self.files.len() + self.messages.len())
+    }
+
     /// Records that the session changed at `now_ns`.
     ///
     /// The first change on a new day discards the older Bloom filter. Otherwise the filters of a
     /// long-running session would fill up and report every address as tainted. The rotation depends
     /// only on log time, so an attacker cannot speed it up by sending traffic.
-    pub(super) fn advance(&mut self, now_ns: u64) {
+    pub(crate) fn advance(&mut self, now_ns: u64) {
         if now_ns / DAY_NS > self.at_ns / DAY_NS {
             self.older = [Vec::new(), std::mem::take(&mut self.older[0])];
         }
         self.at_ns = now_ns;
+        self.version = self.version.wrapping_add(1);
     }
 
     /// Returns `true` if the word came from the user or another trusted source.
@@ -173,12 +183,12 @@ impl Session {
     }
 
     /// Returns `true` if a flagged message awaits the approval of the action with this digest.
-    pub(super) fn awaits(&self, action: KeyedId) -> bool {
+    pub(crate) fn awaits(&self, action: KeyedId) -> bool {
         self.messages.iter().any(|(_, awaited)| *awaited == action)
     }
 
     /// Records that the action with this digest was approved.
-    pub(super) fn approve(&mut self, action: KeyedId) {
+    pub(crate) fn approve(&mut self, action: KeyedId) {
         for (_, awaited) in self.messages.iter_mut().filter(|(_, awaited)| *awaited == action) {
             *awaited = KeyedId::NONE;
         }
@@ -219,7 +229,7 @@ impl Session {
 
     /// Returns a copy of the session for use in another partition. That partition has its own audit
     /// log, so the indexes of audit records are replaced with [`SOURCE_ELSEWHERE`].
-    pub(super) fn moved(&self) -> Self {
+    pub(crate) fn moved(&self) -> Self {
         let tainted = self.tainted.iter().map(|taint| Taint { leaf_index: SOURCE_ELSEWHERE, ..*taint }).collect();
         Self { tainted, ..self.clone() }
     }
@@ -248,6 +258,7 @@ impl Session {
             self.older[0].resize(FILTER_WORDS, 0);
             bits(taint.mark).for_each(|(at, bit)| self.older[0][at] |= bit);
         }
+        self.tainted.shrink_to_fit();
         more.files.iter().for_each(|(path, state)| self.write(*path, *state));
     }
 
@@ -291,6 +302,7 @@ fn renew(list: &mut Vec<WordHash>, more: &[WordHash]) {
     list.retain(|mark| !more.contains(mark));
     list.extend(more);
     list.drain(..list.len().saturating_sub(MARKS_MAX));
+    list.shrink_to_fit();
 }
 
 /// Returns the three Bloom filter bits for a mark. Marks are keyed hashes, so an attacker cannot

@@ -159,7 +159,10 @@ fn erasures_after_the_release_apply_to_the_adopted_or_reclaimed_state() {
             let ledger = &owner.ledger;
             let agent = actor("t", "a");
             let is_held = ledger.agent_view(&agent).status == AgentStatus::Quarantined;
-            assert_eq!((usize::from(*ledger.shown(&agent, KeyedId::NONE) != Default::default()), is_held), kept);
+            assert_eq!(
+                (usize::from(*ledger.session(&owner.decision("a").session_key()) != Default::default()), is_held),
+                kept
+            );
         }
     }
 }

@@ -17,6 +17,7 @@ mod renewal;
 mod reserve;
 mod restore;
 mod script;
+mod sessions;
 mod show;
 mod survival;
 mod transfer;

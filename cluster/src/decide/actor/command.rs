@@ -3,8 +3,8 @@
 //! encrypts the body of the audit record and computes a cryptographic commitment to that body.
 //!
 //! Evaluation uses optimistic concurrency control. It briefly reads the partition's applied state,
-//! and the command records the versions that were read (`policy_rev`, `agent_version`). The apply
-//! stage rejects the command as stale if either version has changed. The policy can see how much
+//! and the command records the versions that were read (of the policy, agent and session). The apply
+//! stage rejects the command as stale if any of them has changed. The policy can see how much
 //! capacity a limit has left, but that value is only a hint, because the apply stage checks the
 //! limits itself.
 
@@ -24,6 +24,7 @@ use nethical_ledger::hold::region_id;
 use nethical_ledger::ledger::ActivePolicy;
 use nethical_ledger::quota::Subject;
 use nethical_ledger::quota::band::QuotaLevel;
+use nethical_ledger::sessions::SessionKey;
 use nethical_ledger::taint::Session;
 use nethical_policy::taint::{SessionView, SourceNames, classifier_score};
 use nethical_policy::{AgentFacts, Bundle, DecidingBundles, LocalTime, RuleText, evaluate_in_session, input};
@@ -163,6 +164,7 @@ impl Builder {
         let facts = AgentFacts::from(&seen);
         let bands = seen.bands_for(&bundles.cluster);
         let questions = Bundle::questions(bundles.each().chain(&other).chain(view.shadow()).map(Arc::as_ref));
+        let session_version = shown.version;
         let session = SessionView { session: shown, destinations, marker, questions, sources: &mut self.sources };
         let mut evaluated = evaluate_in_session(&wanted, &bundles.cluster, action, facts, &bands, Some(session), scan);
         bundles.tighten(&mut evaluated, action, facts, |own| seen.bands_for(own));
@@ -200,6 +202,7 @@ impl Builder {
             policy_rev: policy.revision,
             by_canary,
             agent_version,
+            session_version,
             evaluation: evaluated.evaluation,
             body_commitment: [0; 32],
             sealing: None,
@@ -325,7 +328,7 @@ impl AppliedFacts {
             control_rev: ledger.control_revision(),
             agent_version: if buggify!("actor.stale-version") { [0; 8] } else { ledger.agent_version(actor) },
             agent: PolicyFactsV1 { status, tier, risk: facts.risk, epoch, ..PolicyFactsV1::default() },
-            shown: ledger.shown(actor, subject.session),
+            shown: ledger.session(&SessionKey::new(*actor, subject.session, subject.user)),
             destinations: ledger.known_destinations(actor),
         }
     }

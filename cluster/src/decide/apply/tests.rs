@@ -54,6 +54,7 @@ fn decide(ledger: &Ledger, amount: u64, ttl_s: u32) -> HeaderV1 {
         policy_rev: ControlRevision(2),
         by_canary: false,
         agent_version: ledger.agent_version(&actor),
+        session_version: 0,
         evaluation: EvaluationV1::default(),
         body_commitment: [0; 32],
         review: ApprovalInputV1::default(),

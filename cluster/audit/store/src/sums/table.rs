@@ -73,7 +73,9 @@ impl Key {
                 reason::AGENT_STATE | reason::AGENT_HOLD | reason::HOLD | reason::AUTOMATIC_HOLD => {
                     Some(VerdictCause::Hold)
                 }
-                reason::RESERVATIONS_FULL | reason::APPROVALS_FULL => Some(VerdictCause::Other),
+                reason::RESERVATIONS_FULL | reason::APPROVALS_FULL | reason::SESSION_EVICTED => {
+                    Some(VerdictCause::Other)
+                }
                 _ => None,
             });
         let mut grounds: Vec<VerdictCause> = rules.chain(others).collect();

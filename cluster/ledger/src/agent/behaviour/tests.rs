@@ -54,7 +54,7 @@ pub(super) fn id(name: u64) -> KeyedId {
 
 fn seen(kind: ActionKind, tool: u64, resource: u64, bytes: u32) -> ActionSample {
     let facts = ActionFactsV1 { bytes, ..ActionFactsV1::default() };
-    ActionSample { kind, tool: id(tool), resource: id(1_000_000 + resource), session: id(7), facts, content: [0; 8] }
+    ActionSample { kind, tool: id(tool), resource: id(1_000_000 + resource), session_labels: 0, facts, content: [0; 8] }
 }
 
 /// Checks an action and adds it to the baseline, as the state machine does for an allowed action.
@@ -62,7 +62,7 @@ fn seen(kind: ActionKind, tool: u64, resource: u64, bytes: u32) -> ActionSample 
 fn act(profile: &mut Behaviour, now_ns: u64, seen: &ActionSample) -> Vec<DetectionV1> {
     let seen = &ActionSample { content: now_ns.to_le_bytes(), ..*seen };
     let found = profile.judge(now_ns, seen);
-    profile.learn(now_ns, seen);
+    profile.learn(seen);
     found
 }
 
@@ -193,57 +193,7 @@ fn denied_actions_do_not_change_the_baseline() {
     }
 }
 
-fn carrying(session: u64, labels: u16, outside: bool) -> ActionSample {
-    let facts = ActionFactsV1 { bytes: 10, labels, outside, entropy: None };
-    ActionSample { session: id(session), facts, ..seen(ActionKind::DataAccess, 1, 1, 10) }
-}
-
-#[test]
-fn sending_data_out_after_a_sensitive_read_in_the_same_session_is_exfiltration() {
-    let mut profile = Behaviour::default();
-    let confidential = label_bits("Confidential");
-    assert!(act(&mut profile, START_NS, &carrying(1, confidential, false)).is_empty());
-    assert!(act(&mut profile, START_NS, &carrying(1, 0, false)).is_empty());
-    assert!(act(&mut profile, START_NS, &carrying(2, 0, true)).is_empty(), "another session carries nothing");
-    let found = act(&mut profile, START_NS, &carrying(1, 0, true));
-    assert_eq!(found, [DetectionV1 { detector: EXFILTRATION, severity: EXFILTRATION_SEVERITY }]);
-    assert_eq!(act(&mut profile, START_NS, &carrying(3, confidential, true)).len(), 1, "reported immediately");
-    act(&mut profile, START_NS, &carrying(4, label_bits("internal"), false));
-    assert!(act(&mut profile, START_NS, &carrying(4, 0, true)).is_empty(), "internal is not sensitive");
-    let tomorrow_ns = START_NS + 86_400_000_000_000;
-    assert!(act(&mut profile, tomorrow_ns, &carrying(1, 0, true)).is_empty(), "a day later nothing is carried");
-}
-
 proptest! {
-    /// With up to eight sessions, label tracking matches a reference implementation that tracks
-    /// every session. With more sessions, label tracking may miss an exfiltration but never reports
-    /// a false one.
-    #[test]
-    fn label_tracking_matches_an_unbounded_model(
-        steps in prop::collection::vec((0..12u64, 0..4u16, any::<bool>(), any::<bool>(), 0..40_000u64), 1..200),
-        sessions in 2..12u64,
-    ) {
-        let mut flow = LabelFlow::default();
-        let mut model = BTreeMap::<u64, (u64, u16)>::new();
-        let mut now_ns = START_NS;
-        for (session, labels, outside, goes_ahead, wait_s) in steps {
-            now_ns += wait_s / 10 * 1_000_000_000;
-            let session = session % sessions;
-            let action = carrying(session, labels, outside);
-            let now_s = now_ns / 1_000_000_000;
-            let carried = model.get(&session).filter(|(at_s, _)| now_s - at_s < 86_400).map_or(0, |held| held.1);
-            let wrong = outside && (carried | labels) & SENSITIVE != 0;
-            let found = flow.judge(now_ns, &action).is_some();
-            prop_assert!(found == wrong || (sessions > 8 && wrong), "found {found}, wrong {wrong}");
-            if goes_ahead {
-                flow.learn(now_ns, &action);
-                if labels != 0 {
-                    model.insert(session, (now_s, carried | labels));
-                }
-            }
-        }
-    }
-
     /// Fingerprints give the same results as an exact list of the last 64 pairs, except for rare
     /// collisions.
     #[test]

@@ -1,0 +1,241 @@
+//! The sessions of a partition's agents.
+//!
+//! A session is one conversation or task. It owns its taint-tracking state ([`crate::taint`]) and
+//! the labels of the data that it has read. Each session has its own version, so an action in one
+//! session never makes an evaluation in another session stale.
+//!
+//! A session expires after [`SESSION_IDLE_S`] without an action. If the table exceeds its capacity
+//! before that, sessions are evicted. An evicted session must not look like a new one, because its
+//! history may have stopped an action. It therefore leaves a *tombstone*, and its actions are blocked
+//! at least until it would have expired.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use nethical_protocol::decision::Verdict;
+use nethical_protocol::ids::KeyedId;
+use nethical_protocol::limits::SESSION_IDLE_S;
+use nethical_protocol::{probe, sometimes};
+
+use crate::agent::AgentKey;
+use crate::agent::behaviour::SessionLabels;
+use crate::command::DecideV1;
+use crate::taint::Session;
+
+mod tombstones;
+
+pub(crate) use tombstones::Tombstones;
+
+#[cfg(test)]
+mod tests;
+
+const IDLE_NS: u64 = SESSION_IDLE_S * 1_000_000_000;
+/// Approximate memory of an entry without marks. It is a constant instead of a `size_of`, because
+/// all replicas must evict the same sessions.
+const ENTRY_BYTES: usize = 512;
+
+/// Identifies a session. Session ids are unique per agent, and several users may share a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct SessionKey {
+    /// The session's agent.
+    pub agent: AgentKey,
+    /// Keyed id of the session. See [`SessionKey::new`].
+    pub id: KeyedId,
+}
+
+impl SessionKey {
+    /// Returns the key for an action. A user's actions without a session form one session, and so do
+    /// an agent's actions that have neither.
+    pub fn new(agent: AgentKey, session: KeyedId, user: KeyedId) -> Self {
+        if probe::planted("sessions-share-taint") {
+            return Self { agent, id: KeyedId::NONE };
+        }
+        Self { agent, id: if session.is_none() { user } else { session } }
+    }
+}
+
+/// The stored state of one session.
+#[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub(crate) struct SessionEntry {
+    /// The latest user of the session, whose share of the table it counts against.
+    user: KeyedId,
+    /// Log time of the latest action, in nanoseconds.
+    used_ns: u64,
+    pub labels: SessionLabels,
+    /// Copy-on-write, so that actors and snapshots can read it without the ledger's lock.
+    pub taint: Arc<Session>,
+}
+
+impl SessionEntry {
+    fn bytes(&self) -> usize {
+        ENTRY_BYTES + self.taint.heap_bytes()
+    }
+
+    fn expiry_ns(&self) -> u64 {
+        self.used_ns.saturating_add(IDLE_NS)
+    }
+}
+
+/// All sessions of a partition that have any state.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SessionTable {
+    entries: BTreeMap<SessionKey, SessionEntry>,
+    /// Total size of `entries`.
+    bytes: usize,
+    /// The last session that [`SessionTable::sweep`] visited.
+    pub swept_to: Option<SessionKey>,
+    pub tombstones: Tombstones,
+}
+
+impl SessionTable {
+    pub fn get(&self, key: &SessionKey) -> Option<&SessionEntry> {
+        self.entries.get(key)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&SessionKey, &SessionEntry)> {
+        self.entries.iter()
+    }
+
+    /// Returns the approximate memory of all sessions, without the tombstones.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns `true` if the session's state may have been evicted.
+    pub fn is_evicted(&self, key: &SessionKey) -> bool {
+        self.tombstones.may_contain(key) && !self.entries.contains_key(key)
+    }
+
+    /// Updates the session of a decision, whose audit record is at `leaf_index`.
+    pub fn record(&mut self, now_ns: u64, decide: &DecideV1, verdict: Verdict, leaf_index: u64) {
+        let key = decide.session_key();
+        let labels = if verdict.is_allowed() { decide.evaluation.facts.labels } else { 0 };
+        let needs_entry = decide.marks.is_some() || labels != 0;
+        if needs_entry && !self.entries.contains_key(&key) && !self.tombstones.may_contain(&key) {
+            self.insert(key, SessionEntry::default());
+        }
+        let Some(entry) = self.entries.get_mut(&key) else { return };
+
+        entry.used_ns = now_ns;
+        entry.labels.add(now_ns, labels);
+        if !decide.user.is_none() {
+            entry.user = decide.user;
+        }
+        if let Some(marks) = &decide.marks {
+            sometimes!(true, "taint tracking recorded an observation");
+            self.bytes -= entry.bytes();
+            let taint = Arc::make_mut(&mut entry.taint);
+            taint.advance(now_ns);
+            taint.add(marks, leaf_index);
+            taint.flag(&marks.flagged, verdict, decide.review.digest);
+            self.bytes += entry.bytes();
+        }
+    }
+
+    /// Marks the flagged messages of the action with this digest as approved.
+    pub fn approve(&mut self, key: &SessionKey, action: KeyedId) {
+        if let Some(entry) = self.entries.get_mut(key).filter(|entry| entry.taint.awaits(action)) {
+            Arc::make_mut(&mut entry.taint).approve(action);
+        }
+    }
+
+    pub fn insert(&mut self, key: SessionKey, entry: SessionEntry) {
+        self.bytes += entry.bytes();
+        self.bytes -= self.entries.insert(key, entry).map_or(0, |old| old.bytes());
+    }
+
+    fn remove(&mut self, key: &SessionKey) -> Option<SessionEntry> {
+        let entry = self.entries.remove(key)?;
+        self.bytes -= entry.bytes();
+        Some(entry)
+    }
+
+    /// Visits the next `count` sessions in round-robin order, and deletes those that have expired.
+    pub fn sweep(&mut self, now_ns: u64, count: usize) {
+        self.tombstones.expire(now_ns);
+        for _ in 0..count {
+            let after = self.swept_to.take().map_or(Bound::Unbounded, Bound::Excluded);
+            let Some((&key, entry)) = self.entries.range((after, Bound::Unbounded)).next() else { return };
+            if entry.expiry_ns() <= now_ns {
+                self.remove(&key);
+            }
+            self.swept_to = Some(key);
+        }
+    }
+
+    /// Evicts sessions until a sixteenth of `capacity_bytes` is free, which amortises the sorting.
+    ///
+    /// Capacity is shared by hierarchical max-min fairness. Sessions are taken from the largest
+    /// tenants, within them from the largest agents, and within those from users that occupy more
+    /// than an eighth of the table. Ties go to the least recently used session that is not `waiting`
+    /// for an approval.
+    pub fn evict(&mut self, capacity_bytes: usize, waiting: &BTreeSet<SessionKey>) {
+        let mut ranked: Vec<(&SessionKey, &SessionEntry)> = self.entries.iter().collect();
+        ranked.sort_by_cached_key(|(key, entry)| Reverse((waiting.contains(key), entry.used_ns)));
+        let ranked = interleave(ranked, capacity_bytes / 8, |key, entry| (entry.user, key.agent));
+        let ranked = interleave(ranked, capacity_bytes / 64, |key, _| key.agent);
+        let ranked = interleave(ranked, capacity_bytes / 64, |key, _| key.agent.tenant);
+
+        let mut keys: Vec<SessionKey> = ranked.into_iter().map(|(key, _)| *key).collect();
+        while self.bytes > capacity_bytes - capacity_bytes / 16
+            && let Some(key) = keys.pop()
+            && let Some(entry) = self.remove(&key)
+        {
+            self.tombstones.insert(&key, entry.expiry_ns());
+        }
+    }
+
+    /// Deletes the sessions of an agent that is being erased.
+    pub fn forget(&mut self, tenant: KeyedId, agent: KeyedId) {
+        self.split_off(|key| key.tenant == tenant && key.agent == agent);
+    }
+
+    /// Removes and returns the sessions and tombstones of the agents that `is_moved` selects.
+    pub fn split_off(&mut self, is_moved: impl Fn(&AgentKey) -> bool) -> Self {
+        let mut part = Self { tombstones: self.tombstones.split_off(&is_moved), ..Self::default() };
+        let mut after = Bound::Unbounded;
+        while let Some((&key, _)) = self.entries.range((after, Bound::Unbounded)).next() {
+            if !is_moved(&key.agent) {
+                // Skip the agent's other sessions, because erasing a tenant calls this for each agent.
+                after = Bound::Excluded(SessionKey { id: KeyedId([u8::MAX; 16]), ..key });
+            } else if let Some(entry) = self.remove(&key) {
+                part.insert(key, entry);
+            }
+        }
+        part
+    }
+
+    /// Adds the sessions of another partition, even if they exceed the capacity.
+    pub fn absorb(&mut self, part: Self) {
+        self.tombstones.absorb(part.tombstones);
+        for (key, entry) in part.entries {
+            self.insert(key, SessionEntry { taint: Arc::new(entry.taint.moved()), ..entry });
+        }
+    }
+
+    /// Clamps the times of use after log time has been set back to `now_ns`.
+    pub fn rewind(&mut self, now_ns: u64) {
+        for entry in self.entries.values_mut() {
+            entry.used_ns = entry.used_ns.min(now_ns);
+        }
+    }
+}
+
+/// Reorders sessions into rounds, in each of which every owner gets `quantum_bytes`. The order within
+/// a round is unchanged.
+fn interleave<'a, Owner: Ord>(
+    sessions: Vec<(&'a SessionKey, &'a SessionEntry)>,
+    quantum_bytes: usize,
+    owner_of: impl Fn(&SessionKey, &SessionEntry) -> Owner,
+) -> Vec<(&'a SessionKey, &'a SessionEntry)> {
+    let mut bytes_by_owner: BTreeMap<Owner, usize> = BTreeMap::new();
+    let mut rounds: BTreeMap<usize, Vec<_>> = BTreeMap::new();
+    for (key, entry) in sessions {
+        let bytes = bytes_by_owner.entry(owner_of(key, entry)).or_default();
+        rounds.entry(*bytes / quantum_bytes).or_default().push((key, entry));
+        *bytes += entry.bytes();
+    }
+    rounds.into_values().flatten().collect()
+}

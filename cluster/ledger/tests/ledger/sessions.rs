@@ -1,0 +1,81 @@
+//! Tests that the sessions and users of one agent do not affect each other.
+
+use nethical_ledger::agent::behaviour::{EXFILTRATION, label_bits};
+use nethical_ledger::command::{DecideV1, HeaderV1, TaintUpdateV1};
+use nethical_ledger::ledger::Ledger;
+use nethical_ledger::outcome::{OutcomeV1, ReasonV1, Stale};
+use nethical_protocol::decision::Verdict;
+use nethical_protocol::limits::{SESSION_IDLE_S, SESSIONS_BYTES_MAX};
+
+use crate::bench::{Bench, SECOND_NS, id};
+
+/// Returns an up-to-date action in the conversation of one customer.
+fn action(bench: &Bench, customer: usize) -> DecideV1 {
+    let session = id(&format!("chat {customer}"));
+    let decide = DecideV1 { session, user: id(&format!("user {customer}")), ..bench.decision("a") };
+    DecideV1 { session_version: bench.ledger.session(&decide.session_key()).version, ..decide }
+}
+
+fn observation(bench: &Bench, customer: usize, tainted_words: u32) -> DecideV1 {
+    let marks = TaintUpdateV1 { tainted: (0..tainted_words).collect(), ..TaintUpdateV1::default() };
+    DecideV1 { marks: Some(Box::new(marks)), ..action(bench, customer) }
+}
+
+#[test]
+fn an_observation_makes_only_its_own_session_stale() {
+    let mut bench = Bench::ready();
+    let [same, other] = [action(&bench, 0), action(&bench, 1)];
+    bench.decide(observation(&bench, 0, 1));
+
+    assert_eq!(bench.apply(HeaderV1::Decide(same)).outcome, OutcomeV1::Stale(Stale::Session));
+    assert_eq!(bench.decide(other).verdict, Verdict::Allow);
+}
+
+#[test]
+fn every_session_keeps_its_labels() {
+    let mut bench = Bench::ready();
+    for customer in 0..20 {
+        let mut read = action(&bench, customer);
+        read.evaluation.facts.labels = label_bits("pii");
+        bench.decide(read);
+    }
+
+    let mut send = action(&bench, 0);
+    send.evaluation.facts.outside = true;
+    assert!(bench.decide(send).findings.iter().any(|found| found.detector == EXFILTRATION));
+}
+
+#[test]
+fn any_action_keeps_a_session_from_expiring() {
+    let mut bench = Bench::ready();
+    bench.decide(observation(&bench, 0, 1));
+    bench.decide(observation(&bench, 1, 1));
+    bench.now_ns += SESSION_IDLE_S * SECOND_NS - 1;
+    bench.decide(action(&bench, 0));
+    bench.now_ns += 1;
+    // The first sweep may start in the middle of the table.
+    bench.apply(HeaderV1::Tick);
+    bench.apply(HeaderV1::Tick);
+
+    let has_taint = |customer| bench.ledger.session(&action(&bench, customer).session_key()).has_taint();
+    assert_eq!([0, 1].map(has_taint), [true, false]);
+}
+
+#[test]
+fn a_full_table_blocks_evicted_sessions_and_admits_new_ones() {
+    let mut bench = Bench::ready();
+    // A session with 513 tainted words needs a Bloom filter, and takes more than 16 KiB.
+    let customers = SESSIONS_BYTES_MAX / (16 * 1024);
+    for customer in 0..customers {
+        bench.now_ns += 10 * SECOND_NS;
+        assert_eq!(bench.decide(observation(&bench, customer, 513)).verdict, Verdict::Allow);
+    }
+    bench.ledger = Ledger::from_bytes(&bench.ledger.to_bytes().expect("a snapshot")).expect("a ledger");
+
+    // The first attempt must not create a clean session for the second.
+    for _ in 0..2 {
+        let decided = bench.decide(observation(&bench, 0, 1));
+        assert_eq!((decided.verdict, decided.reasons), (Verdict::Block, vec![ReasonV1::SessionEvicted]));
+    }
+    assert_eq!(bench.decide(observation(&bench, customers, 1)).verdict, Verdict::Allow);
+}
