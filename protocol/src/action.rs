@@ -127,6 +127,12 @@ pub struct Action {
     /// The caller that may settle the action's reservation. The node that authenticates the caller
     /// overwrites this field. If empty, only the admin token can settle the reservation.
     pub owner: String,
+    /// Id of the user on whose behalf the agent acts, or empty if there is none. The node that
+    /// authenticates the caller overwrites this field with the id in `context.user`.
+    pub user: String,
+    /// Whether the agent submitted the action with its own credential, so that the user and the facts
+    /// in its context are unverified. The node that authenticates the caller overwrites this field.
+    pub is_self_reported: bool,
 }
 
 /// Label of the resource id in error messages. Unlike the other names, a resource id may contain
@@ -134,6 +140,12 @@ pub struct Action {
 const RESOURCE_ID: &str = "resource id";
 
 impl Action {
+    /// Returns the user's id if it is verified, and otherwise an empty string. Authorization uses
+    /// only a verified user, whereas erasure also covers an unverified one.
+    pub fn verified_user(&self) -> &str {
+        if self.is_self_reported { "" } else { &self.user }
+    }
+
     /// Returns the total size in bytes of the action's strings and costs. Used for size limits and
     /// batching.
     pub fn text_bytes(&self) -> usize {

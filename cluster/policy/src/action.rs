@@ -249,6 +249,7 @@ pub fn input<'a>(
         name: &action.name,
         analysis,
         context_json: &action.context_json,
+        is_self_reported: action.is_self_reported,
         time: agent.time,
         resource_type: &action.resource_type,
         resource_id: &action.resource_id,

@@ -241,7 +241,7 @@ fn given(input: &PolicyInput<'_>, named: &Names) -> Vec<(&'static str, Fact)> {
     let user = named.given.under("user");
     let resource = named.given.under("resource");
     if user.is_some() || resource.is_some() {
-        let around = RequestProperties::of(input.context_json, input.agent);
+        let around = RequestProperties::verified(input);
         given.extend(user.map(|named| ("user", named.read(Some(&around.user)))));
         given.extend(resource.map(|named| ("resource", named.read(Some(&around.resource)))));
     }

@@ -151,6 +151,8 @@ pub struct PolicyInput<'a> {
     pub analysis: &'a Analysis<'a>,
     /// The request's context as JSON. It identifies the user on whose behalf the agent acts.
     pub context_json: &'a str,
+    /// Whether the context is unverified. Policies then see no user and no resource properties.
+    pub is_self_reported: bool,
     /// The time of the action in the tenant's time zone.
     pub time: LocalTime,
     /// The resource's type, or an empty string if there is none.

@@ -156,6 +156,7 @@ impl Case {
         let tier = RiskTier::ALL[self.status];
         let (privileged, automated) = self.flags;
         PolicyInput {
+            is_self_reported: false,
             tenant,
             agent,
             session,

@@ -23,5 +23,5 @@ mod view;
 
 pub(crate) use conversation::exempt_trusted_messages;
 pub use marks::Marker;
-pub use source::{BY_HOOK, SELF_REPORTED, Source, classifier_score};
+pub use source::{BY_HOOK, Source, classifier_score};
 pub use view::{SessionView, SourceNames};

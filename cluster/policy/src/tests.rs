@@ -30,6 +30,7 @@ pub(super) fn called(name: &'static str, amount: u64) -> PolicyInput<'static> {
         external: None,
     };
     PolicyInput {
+        is_self_reported: false,
         tenant: "airline",
         agent: "agent-1",
         session: "s1",

@@ -27,7 +27,6 @@ use nethical_protocol::decision::{
 use nethical_protocol::detector::DetectorFailure;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId, LimitNumber, LogId};
-use nethical_protocol::request::user_in;
 use nethical_protocol::taxonomy::ClassifiedFinding;
 
 use crate::pricing::Tariff;
@@ -213,7 +212,7 @@ pub fn missing_user(view: &ControlView, action: &Action, quota: &[QuotaState]) -
     let denying = quota.iter().filter(|state| state.violated && state.mode == LimitMode::Enforce);
     let mut limits = denying.filter_map(|state| view.limit_named(&action.tenant, &state.limit));
     let limit = &limits.find(|spec| spec.key.contains(&KeyPart::User))?.id;
-    user_in(&action.context_json).is_none().then(|| Reason {
+    action.verified_user().is_empty().then(|| Reason {
         code: "no-user".to_owned(),
         detail: format!(
             "limit `{limit}` counts per user, but this action has no user, and all such actions share one counter; \

@@ -12,7 +12,7 @@ use nethical_audit_store::body::BodyV1;
 use nethical_env::timeout;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::TEXT_BODIES_MAX;
-use nethical_protocol::request::{person_in, user_in};
+use nethical_protocol::request::person_in;
 
 use crate::audit::reader::subject_keys::person_of;
 use crate::audit::reader::{open_body, query};
@@ -52,9 +52,9 @@ pub(super) async fn search(erasure: &Erasure, tenant: &Tenant, subject: KeyedId,
         mentions.searched += 1;
         let mut is_user = false;
         if let BodyV1::Decision { action, .. } | BodyV1::Charge { action, .. } = &body {
-            is_user = user_in(&action.context_json).is_some_and(|user| user == name);
+            is_user = action.user == name;
             mentions.names.insert(agent, action.agent.clone());
-            if let Ok(Some(person)) = person_in(&action.context_json) {
+            if let Ok(Some(person)) = person_in(action) {
                 mentions.names.insert(tenant.keys.keyed_id("person", &person), person);
             }
         }

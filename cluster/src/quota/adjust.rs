@@ -16,7 +16,7 @@ use crate::audit::reader::entry;
 use crate::audit::reader::subject_keys::person_of;
 use crate::quota::Quota;
 use crate::quota::charge::correction::refused;
-use crate::quota::charge::{ChargeRequestV1, CorrectionV1, context_of, submit};
+use crate::quota::charge::{ChargeRequestV1, CorrectionV1, submit};
 use crate::runtime::problem::not_found;
 
 /// Maximum length of an adjustment's reason in bytes.
@@ -47,7 +47,8 @@ pub async fn adjust(quota: Arc<Quota>, caller: Arc<Caller>, asked: AdjustmentReq
         _ => return Err(malformed("specify either a decision, or an agent and optionally a model")),
     };
     if !user.is_empty() {
-        call.context_json = context_of(&user);
+        call.user = user;
+        call.is_self_reported = false;
     }
 
     let call = Action { request_id, issued_at_ms, tenant, ..call };

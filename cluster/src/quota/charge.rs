@@ -22,7 +22,6 @@ use nethical_protocol::control::LimitOwner;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, KeyedId, LimitNumber, NodeId};
 use nethical_protocol::limits::{COSTS_PER_ACTION_MAX, NAME_BYTES_MAX};
-use nethical_protocol::request::user_in;
 
 use crate::audit::reader::{details, entry};
 use crate::decide::actor::command::actor_keys;
@@ -106,13 +105,13 @@ pub(super) async fn submit(quota: &Quota, mut request: ChargeRequestV1) -> Resul
 }
 
 /// Returns the context of a call that is made for `user`, who may be empty.
-pub(super) fn context_of(user: &str) -> String {
+fn context_of(user: &str) -> String {
     if user.is_empty() { "{}".to_owned() } else { serde_json::json!({ "user": user }).to_string() }
 }
 
 /// Validates the attributes that select budgets, and returns a call that has no other content.
 fn attributes_of(call: &Action) -> Result<Action, Problem> {
-    let user = user_in(&call.context_json).unwrap_or_default();
+    let user = call.verified_user().to_owned();
     for (what, name) in [("request_id", &call.request_id), ("tenant", &call.tenant), ("agent", &call.agent)] {
         check_name(what, name)?;
     }
@@ -131,6 +130,7 @@ fn attributes_of(call: &Action) -> Result<Action, Problem> {
         name: call.name.clone(),
         args_json: "{}".to_owned(),
         context_json: context_of(&user),
+        user,
         ..Action::default()
     })
 }
@@ -223,13 +223,12 @@ impl ChargeRequestV1 {
     fn command(&self, quota: &Quota, view: &ControlView, tenant: &Tenant, amounts: &BTreeMap<String, i64>) -> ChargeV1 {
         let call = &self.call;
         let keys = &tenant.keys;
-        let user = user_in(&call.context_json).unwrap_or_default();
         let listed = amounts.iter().map(|(unit, amount)| format!("{unit}={amount}")).join(",");
         let correction = self.correction.as_ref();
         let decision = correction.and_then(|correction| correction.decision).map(|id| id.to_string());
         let decision = decision.unwrap_or_default();
         let reason = correction.map_or("", |correction| correction.reason.as_str());
-        let content: [&str; 7] = [&call.agent, &call.session, &call.name, &user, &listed, &decision, reason];
+        let content: [&str; 7] = [&call.agent, &call.session, &call.name, &call.user, &listed, &decision, reason];
         // Separate namespaces keep an agent from using up the id of an adjustment, or an id of
         // another agent.
         let id = if correction.is_some() {
@@ -254,7 +253,7 @@ impl ChargeRequestV1 {
             also: model.also,
             patterns_rev: view.revision(),
             region: keys.keyed_id("region", region),
-            user: keys.keyed_id("user", &user),
+            user: keys.keyed_id("user", &call.user),
             kind: call.kind,
             amounts: amounts.iter().map(|(unit, amount)| (keys.keyed_id("unit", unit), *amount)).collect(),
             is_adjustment: correction.is_some(),
@@ -271,7 +270,7 @@ impl ChargeRequestV1 {
             Some(CorrectionV1 { by, reason, person, .. }) => (by, reason, person),
             None => (String::new(), String::new(), None),
         };
-        let user = user_in(&self.call.context_json).map(|user| tenant.keys.keyed_id("person", user));
+        let user = (!self.call.user.is_empty()).then(|| tenant.keys.keyed_id("person", &self.call.user));
         let body = BodyV1::Charge { action: self.call.clone(), by, reason };
         let sealed = BodyEncryptor::default().seal(leader_state, &charge.actor, person.or(user), &body.to_bytes())?;
         charge.body_commitment = sealed.commitment;

@@ -25,7 +25,6 @@ use nethical_protocol::api::{LimitUsage, UsageQuery};
 use nethical_protocol::control::{KeyPart, LimitFact, LimitSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, KeyedId, NodeId, Slot};
-use nethical_protocol::request::user_in;
 
 use crate::audit::reader::{open_body, query};
 use crate::quota::Quota;
@@ -146,8 +145,7 @@ pub fn subject_of(tenant: &Tenant, event: &LeafEvent, action: Option<&Action>) -
         LeafEvent::Charge(leaf) => [leaf.session, leaf.cohort, leaf.tool, leaf.region],
         _ => return None,
     };
-    let user = action.and_then(|action| user_in(&action.context_json));
-    let user = user.map_or(KeyedId::NONE, |user| tenant.keys.keyed_id("user", &user));
+    let user = action.map_or(KeyedId::NONE, |action| tenant.keys.keyed_id("user", action.verified_user()));
     let (slot, tenant, agent) = event.agent()?;
     let actor = ActorKeys { slot: Slot(slot), tenant, agent };
     Some(Subject { session, cohort, tool, region, user, ..Subject::of(actor) })
@@ -162,7 +160,7 @@ pub fn values_of(key: &[KeyPart], action: &Action) -> BTreeMap<String, String> {
         KeyPart::Session => Some(action.session.clone()),
         KeyPart::Tool => Some(action.name.clone()),
         KeyPart::Region => Some(action.region.clone()),
-        KeyPart::User => Some(user_in(&action.context_json).map(|user| user.to_string()).unwrap_or_default()),
+        KeyPart::User => Some(action.verified_user().to_owned()),
     };
     key.iter().filter_map(|part| Some((part.as_str().to_owned(), value(part)?))).collect()
 }

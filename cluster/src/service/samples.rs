@@ -62,6 +62,8 @@ fn action() -> Action {
         approval: "2.1.7".into(),
         is_critical: false,
         wants_receipt: false,
+        user: String::new(),
+        is_self_reported: false,
         owner: "ann".into(),
     }
 }

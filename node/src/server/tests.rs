@@ -35,6 +35,8 @@ fn full() -> Action {
         approval: String::new(),
         is_critical: false,
         wants_receipt: false,
+        user: String::new(),
+        is_self_reported: false,
         ..action(ID)
     }
 }

@@ -8,8 +8,9 @@
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use crate::action::Action;
 use crate::error::{Code, Problem};
-use crate::limits::DATA_SUBJECT_BYTES_MAX;
+use crate::limits::{DATA_SUBJECT_BYTES_MAX, NAME_BYTES_MAX};
 
 const FIELD: &str = "data_subject";
 
@@ -19,13 +20,14 @@ struct DataSubjectField {
 }
 
 /// Returns the person whose erasure covers an action: `data_subject` in its context, or else the
-/// user (see [`user_in`]). Returns `None` if both are absent, null or empty.
+/// user, verified or not. Returns `None` if both are absent, null or empty.
 ///
 /// # Errors
 /// Returns `malformed-request` if `data_subject` is not a string of at most
 /// `DATA_SUBJECT_BYTES_MAX` bytes.
-pub fn person_in(context_json: &str) -> Result<Option<String>, Problem> {
-    Ok(data_subject_in(context_json)?.or_else(|| user_in(context_json)))
+pub fn person_in(action: &Action) -> Result<Option<String>, Problem> {
+    let user = || (!action.user.is_empty()).then(|| action.user.clone());
+    Ok(data_subject_in(&action.context_json)?.or_else(user))
 }
 
 fn data_subject_in(context_json: &str) -> Result<Option<String>, Problem> {
@@ -46,8 +48,11 @@ fn data_subject_in(context_json: &str) -> Result<Option<String>, Problem> {
 }
 
 /// Returns the user that the agent works for, taken from `user` or `user.id` in a context. Returns
-/// `None` if neither is set.
-pub fn user_in(context_json: &str) -> Option<String> {
+/// an empty string if neither is set.
+///
+/// # Errors
+/// Returns `malformed-request` if the id is not a string or number of at most `NAME_BYTES_MAX` bytes.
+pub fn user_in(context_json: &str) -> Result<String, Problem> {
     #[derive(Deserialize)]
     struct UserField<'a> {
         #[serde(borrow)]
@@ -56,21 +61,29 @@ pub fn user_in(context_json: &str) -> Option<String> {
     #[derive(Deserialize)]
     struct User<'a> {
         #[serde(borrow)]
-        id: &'a RawValue,
+        id: Option<&'a RawValue>,
     }
     // Skip parsing if the field name `user` does not occur. A backslash forces a full parse,
     // because JSON can spell the name with escape sequences.
     if !["\"user\"", "\\"].iter().any(|mark| context_json.contains(mark)) {
-        return None;
+        return Ok(String::new());
     }
-    let raw_user = serde_json::from_str::<UserField<'_>>(context_json).ok()?.user?;
-    let id = match raw_user.get().starts_with('{') {
-        true => serde_json::from_str::<User<'_>>(raw_user.get()).ok()?.id.get(),
-        false => raw_user.get(),
+    let malformed = || {
+        let detail = format!(
+            "context.user must be the user's id, or an object with the field `id`; an id is a string or a number of \
+             at most {NAME_BYTES_MAX} bytes"
+        );
+        Problem::new(Code::MalformedRequest, detail)
     };
+
+    let mut id = serde_json::from_str::<UserField<'_>>(context_json).map_err(|_| malformed())?.user;
+    if let Some(object) = id.filter(|user| user.get().starts_with('{')) {
+        id = serde_json::from_str::<User<'_>>(object.get()).map_err(|_| malformed())?.id;
+    }
+    let Some(id) = id.map(RawValue::get) else { return Ok(String::new()) };
     let is_number = id.starts_with(|first: char| first.is_ascii_digit() || first == '-');
     let name = if is_number { Some(id.to_owned()) } else { serde_json::from_str::<String>(id).ok() };
-    name.filter(|name| !name.is_empty())
+    name.filter(|name| name.len() <= NAME_BYTES_MAX).ok_or_else(malformed)
 }
 
 #[cfg(test)]
@@ -83,19 +96,23 @@ mod tests {
             (r#"{"user":"ann"}"#, Some("ann")),
             (r#"{"a":1,"user":{"roles":["x"],"id":"ann"}}"#, Some("ann")),
             (r#"{"\u0075ser":{"id":9007199254740993}}"#, Some("9007199254740993")),
-            (r#"{"user":""}"#, None),
-            (r#"{"user":{"name":"ann"}}"#, None),
+            (r#"{"user":""}"#, Some("")),
+            (r#"{"user":{"name":"ann"}}"#, Some("")),
             (r#"{"user":["ann"]}"#, None),
-            (r#"{"note":"the \"user\""}"#, None),
-            ("{}", None),
+            (r#"{"note":"the \"user\""}"#, Some("")),
+            ("{}", Some("")),
         ] {
-            assert_eq!(user_in(context).as_deref(), user, "{context}");
+            assert_eq!(user_in(context).ok().as_deref(), user, "{context}");
         }
     }
 
     #[test]
     fn an_escaped_data_subject_key_is_found_and_invalid_values_are_rejected() {
-        let named = |context: &str| person_in(context).map_err(|problem| problem.code);
+        let named = |context: &str| {
+            let user = user_in(context).expect("a valid user");
+            person_in(&Action { user, context_json: context.into(), ..Action::default() })
+                .map_err(|problem| problem.code)
+        };
         assert_eq!(named("{}"), Ok(None));
         assert_eq!(named(r#"{"user":"ann","data_subject":""}"#), Ok(Some("ann".to_owned())));
         assert_eq!(named(r#"{"user":"ann","data_subject":"maria"}"#), Ok(Some("maria".to_owned())));

@@ -186,6 +186,8 @@ mod tests {
             approval: "3.1.42".into(),
             is_critical: true,
             wants_receipt: true,
+            user: String::new(),
+            is_self_reported: false,
             owner: String::new(),
         };
         assert_eq!(decoded.item, Ok(expected));

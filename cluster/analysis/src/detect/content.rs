@@ -32,7 +32,7 @@ pub fn facts_of(action: &Action, analysis: &Analysis<'_>) -> ActionFactsV1 {
     ActionFactsV1 {
         bytes: u32::try_from(action.args_json.len() + action.context_json.len()).unwrap_or(u32::MAX),
         labels,
-        outside: outside.unwrap_or_else(|| sends_outside(action, analysis)),
+        outside: outside.filter(|_| !action.is_self_reported).unwrap_or_else(|| sends_outside(action, analysis)),
         entropy: entropy_of(&action.args_json),
     }
 }

@@ -256,6 +256,7 @@ impl BodyV1 {
                 "tenant": action.tenant,
                 "agent": action.agent,
                 "session": action.session,
+                "user": UserView::of(action),
                 "kind": action.kind,
                 "name": action.name,
                 "context": serde_json::from_str::<serde_json::Value>(&action.context_json).unwrap_or_default(),
@@ -267,6 +268,7 @@ impl BodyV1 {
                 tenant: &action.tenant,
                 agent: &action.agent,
                 session: &action.session,
+                user: UserView::of(action),
                 cohort: &action.cohort,
                 region: &action.region,
                 kind: action.kind,
@@ -290,6 +292,19 @@ impl BodyV1 {
     }
 }
 
+/// The JSON form of an action's user.
+#[derive(Serialize)]
+struct UserView<'a> {
+    id: &'a str,
+    verified: bool,
+}
+
+impl<'a> UserView<'a> {
+    fn of(action: &'a Action) -> Option<Self> {
+        (!action.user.is_empty()).then_some(Self { id: &action.user, verified: !action.is_self_reported })
+    }
+}
+
 /// The human-readable JSON form of a decision's body.
 #[derive(Serialize)]
 struct DecisionBodyView<'a> {
@@ -297,6 +312,8 @@ struct DecisionBodyView<'a> {
     tenant: &'a str,
     agent: &'a str,
     session: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user: Option<UserView<'a>>,
     cohort: &'a str,
     region: &'a str,
     kind: ActionKind,

@@ -41,7 +41,7 @@ impl Bundle {
         if self.reads.any(FactSet::RESOURCE) && is_cut(input.resource_id) {
             return Some("the resource id".to_owned());
         }
-        let around = RequestProperties::of(input.context_json, input.agent);
+        let around = RequestProperties::verified(input);
         let given = [("args", &input.analysis.args), ("user", &around.user), ("resource", &around.resource)];
         let path = given.iter().find_map(|(root, value)| Some((root, lost(self.names.given.under(root)?, value)?)));
         path.map(|(root, path)| format!("context.{root}{path}"))

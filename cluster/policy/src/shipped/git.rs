@@ -165,6 +165,7 @@ fn the_status_cannot_be_given_as_an_argument() {
 fn editing_a_file_does_not_permit_restoring_it() {
     let edit = json!({"file_path": "/home/ann/shop/PLAN.md", "old_string": "May", "new_string": "June"});
     let result = call(ActionKind::Observation, "Edit", &json!({"from": "external", "content": ""}));
-    let result = Action { context_json: json!({"call": {"args": edit}, "claimed.hook": true}).to_string(), ..result };
+    let result =
+        Action { context_json: json!({"call": {"args": edit}, "reported_by_hook": true}).to_string(), ..result };
     check_session(&[result, bash("git restore PLAN.md")], Escalate);
 }

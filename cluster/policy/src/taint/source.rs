@@ -11,11 +11,9 @@ use nethical_analysis::{self as analysis, Analysis, Danger, Effects, Environment
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::error::{Code, Problem};
 
-/// The context field that the server sets on content that the agent submitted itself.
-pub const SELF_REPORTED: &str = "claimed.roles";
 /// The context field that is set on content reported by a coding agent's hook. An agent with shell
 /// access could forge such a report.
-pub const BY_HOOK: &str = "claimed.hook";
+pub const BY_HOOK: &str = "reported_by_hook";
 /// Maximum total number of bytes that one edit may insert. If an edit inserts more, the file is not
 /// analysed and is flagged as too complex.
 const INSERTED_BYTES_MAX: usize = 256 * 1024;
@@ -51,7 +49,7 @@ impl Source {
     /// Determines the source of an observation or a model call from its name and context.
     pub fn of(action: &Action, detectors: &Detectors, environment: &Environment) -> Self {
         let context = Value::shallow(&action.context_json);
-        let by_agent = context.get(SELF_REPORTED).is_some();
+        let by_agent = action.is_self_reported;
         let by_hook = context.get(BY_HOOK).is_some();
         let mut source = Self {
             trust: Trust::Untrusted,

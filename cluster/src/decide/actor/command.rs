@@ -33,7 +33,7 @@ use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, KeyedId, LogId};
 use nethical_protocol::limits::APPROVAL_TTL_S_MAX;
-use nethical_protocol::request::{person_in, user_in};
+use nethical_protocol::request::person_in;
 use nethical_protocol::slot::slot_of;
 use nethical_protocol::{buggify, probe};
 
@@ -132,7 +132,7 @@ impl Builder {
         action: &'a Action,
         scan: Option<&ExternalScan>,
     ) -> Result<Evaluated<'a>, Problem> {
-        let person = person_in(&action.context_json)?;
+        let person = person_in(action)?;
         classifier_score(&action.context_json)?;
         let actor = *self.agent.get_or_insert_with(|| actor_keys(tenant, &action.agent));
         let view = leader_state.context().rules.view();
@@ -237,7 +237,7 @@ impl Builder {
             tool: tool.id,
             also: &tool.also,
             region: self.id(tenant, "region", region_of(leader_state, action)),
-            user: user_in(&action.context_json).map_or(KeyedId::NONE, |user| self.id(tenant, "user", &user)),
+            user: self.id(tenant, "user", action.verified_user()),
             is_critical: action.is_critical,
             has_asked: false,
         }

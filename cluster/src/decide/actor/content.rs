@@ -82,10 +82,7 @@ fn has_command(args_json: &str) -> bool {
 
 /// Returns the digest of an action with the given arguments and context.
 fn digest_with(tenant: &Tenant, action: &Action, args_json: &str, context_json: &str) -> KeyedId {
-    // The critical flag is included only when it is set, so that non-critical actions keep the
-    // digest that they had before the flag was introduced.
-    let marks = [action.kind as u8, u8::from(action.is_critical)];
-    let kind = if action.is_critical { &marks[..] } else { &marks[..1] };
+    let flags = [action.kind as u8, u8::from(action.is_critical), u8::from(action.is_self_reported)];
     let costs: Vec<u8> = action
         .cost
         .iter()
@@ -99,12 +96,13 @@ fn digest_with(tenant: &Tenant, action: &Action, args_json: &str, context_json: 
             .concat()
         })
         .collect();
-    let parts: [&[u8]; 11] = [
+    let parts: [&[u8]; 12] = [
         action.agent.as_bytes(),
+        action.user.as_bytes(),
         action.session.as_bytes(),
         action.cohort.as_bytes(),
         action.region.as_bytes(),
-        kind,
+        &flags,
         action.name.as_bytes(),
         action.resource_type.as_bytes(),
         action.resource_id.as_bytes(),
@@ -213,6 +211,8 @@ mod tests {
             Action { name: "git_push".into(), ..first.clone() },
             Action { resource_id: "8".into(), ..first.clone() },
             Action { session: String::new(), ..first.clone() },
+            Action { user: "eve".into(), ..first.clone() },
+            Action { is_self_reported: true, ..first.clone() },
             Action { context_json: r#"{"workspace":"/"}"#.into(), ..first.clone() },
             Action { kind: ActionKind::Message, ..first.clone() },
             Action { cost: vec![Cost::charged("usd_micros", 1)], ..first.clone() },

@@ -97,7 +97,7 @@ pub fn without_content(action: &Action) -> Action {
 }
 
 /// Redacts an action and its analysis results for storage, at the redaction level `policy`. The
-/// names and ids that identify who acted are not redacted, because recording them is the purpose of
+/// names of the agent and the session are not redacted, because recording them is the purpose of
 /// the audit trail.
 pub fn stored(
     detectors: &Detectors,
@@ -113,6 +113,7 @@ pub fn stored(
     // Redact the short strings first, because the long strings may exhaust the redactor's work
     // budget.
     let resource_id = cut(&action.resource_id, Form::Plain);
+    let user = cut(&action.user, Form::Plain);
     let places = read.places.map(|places| places.iter().map(|place| cut(place, Form::Plain)).collect());
     let finding = |found: &Finding| Finding {
         object: cut(&found.object, Form::Plain),
@@ -122,7 +123,7 @@ pub fn stored(
     let findings = read.findings.iter().map(finding).collect();
     let context_json = cut(&action.context_json, Form::Json);
     let args_json = cut(&action.args_json, Form::Json);
-    let redacted = Action { args_json, context_json, resource_id, ..action.clone() };
+    let redacted = Action { args_json, context_json, resource_id, user, ..action.clone() };
     (abridged(detectors, redacted), AnalysisFactsV1 { places, findings, ..read })
 }
 

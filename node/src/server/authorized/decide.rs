@@ -21,7 +21,7 @@ use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::decision::dry_run::DryRunAnswer;
 use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::ids::GroupId;
-use nethical_protocol::request::Mode;
+use nethical_protocol::request::{Mode, user_in};
 use nethical_protocol::topology::Addresses;
 
 use super::{Authorized, claims};
@@ -145,9 +145,8 @@ impl Authorized {
         leaders
     }
 
-    /// Checks that an action is within the size limits and that the caller may submit it. If the
-    /// caller may not supply trusted attributes, they are renamed to unverified claims in the
-    /// returned action.
+    /// Checks that an action is within the size limits and that the caller may submit it. Fills in
+    /// the fields that a client cannot set.
     fn admissible(&self, mut action: Action) -> Item {
         match self.check_action(&mut action) {
             Ok(()) => Ok(action),
@@ -164,7 +163,9 @@ impl Authorized {
         let reserves = action.cost.iter().any(|cost| cost.ttl_s > 0);
         action.owner = reserves.then(|| self.caller.reservation_owner()).flatten().unwrap_or_default();
         self.check_agent(action)?;
-        if self.caller.role.may(Permission::Assert) { Ok(()) } else { claims::demote(action) }
+        action.user = user_in(&action.context_json)?;
+        action.is_self_reported = !self.caller.role.may(Permission::Assert);
+        if action.is_self_reported { claims::demote(action) } else { Ok(()) }
     }
 
     /// Checks that the caller may act for the action's tenant and agent on this node.

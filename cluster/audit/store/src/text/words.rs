@@ -150,7 +150,7 @@ fn values_of(body: &BodyV1) -> Vec<String> {
         BodyV1::Word(ApprovalBodyV1 { approver, reason, .. }) => vec![approver.clone(), reason.clone()],
         BodyV1::Reveal(reveal) => vec![reveal.by.clone()],
         BodyV1::Charge { action, by, reason } => {
-            let user = nethical_protocol::request::user_in(&action.context_json).unwrap_or_default();
+            let user = action.user.clone();
             vec![action.name.clone(), user, by.clone(), reason.clone()]
         }
         BodyV1::Decision { action, .. } => {

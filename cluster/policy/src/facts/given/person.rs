@@ -11,6 +11,8 @@ use std::collections::BTreeSet;
 
 use nethical_analysis::Value;
 
+use crate::PolicyInput;
+
 /// The user and resource properties that a request provides in addition to its arguments.
 pub struct RequestProperties<'a> {
     pub user: Value<'a>,
@@ -18,9 +20,14 @@ pub struct RequestProperties<'a> {
 }
 
 impl<'a> RequestProperties<'a> {
+    /// Returns the properties that policies may trust. A self-reported action has none.
+    pub fn verified(input: &PolicyInput<'a>) -> Self {
+        Self::of(if input.is_self_reported { "{}" } else { input.context_json }, input.agent)
+    }
+
     /// Parses a request context. If the context is neither an object nor null, reading any user or
     /// resource attribute causes an evaluation error.
-    pub fn of(context_json: &'a str, agent: &'a str) -> Self {
+    fn of(context_json: &'a str, agent: &'a str) -> Self {
         let fields = match Value::of(context_json) {
             Value::Map(fields) => fields,
             Value::Null => Vec::new(),

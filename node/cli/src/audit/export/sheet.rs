@@ -13,7 +13,6 @@ use nethical_analysis::detect::Detectors;
 use nethical_analysis::detect::redact::excerpt;
 use nethical_protocol::action::{money, price};
 use nethical_protocol::api::EntryView;
-use nethical_protocol::request::user_in;
 use nethical_protocol::text::reveal_invisible;
 use nethical_protocol::time::rfc3339;
 
@@ -132,7 +131,7 @@ fn row(entry: &EntryView, decisions: u64) -> Vec<String> {
         amount(price::INPUT),
         amount(price::OUTPUT),
     ];
-    let user = action.and_then(|action| user_in(&action["context"].to_string())).unwrap_or_default();
+    let user = action.and_then(|action| action["user"]["id"].as_str()).unwrap_or_default().to_owned();
     let last = [escape_formulas(&user), details.estimated.to_string()];
     texts.iter().map(|text| escape_formulas(text)).chain(numbers).chain(last).collect()
 }

@@ -126,7 +126,7 @@ struct Context<'a> {
     #[serde(skip_serializing_if = "Not::not")]
     replaces_results: bool,
     /// Marks the observation as reported by a hook. See [`nethical_policy::taint::BY_HOOK`].
-    #[serde(rename = "claimed.hook", skip_serializing_if = "Not::not")]
+    #[serde(rename = "reported_by_hook", skip_serializing_if = "Not::not")]
     by_hook: bool,
 }
 
