@@ -81,7 +81,9 @@ pub const ENTRIES_IN_FLIGHT_MAX: usize = 32;
 /// beyond which its new actions are rejected.
 pub const WAITING_PER_GROUP_MAX: usize = 16_384;
 /// Maximum number of queued actions per agent.
-pub const AGENT_PENDING_MAX: usize = 64;
+pub const AGENT_PENDING_MAX: usize = 2_048;
+/// Maximum number of queued actions per session of an agent.
+pub const SESSION_PENDING_MAX: usize = 64;
 /// Maximum number of concurrent dry runs per tenant at a partition's leader. It equals two full
 /// batches.
 pub const DRY_RUNS_PER_TENANT_MAX: usize = 2 * BATCH_ACTIONS_MAX;

@@ -3,10 +3,14 @@
 //! the audit record (its *body*) and proposes a command to Raft. Actors never modify replicated
 //! state. That state changes only when a committed command is applied.
 //!
+//! An evaluation that misses an update of its session would be rejected as stale. While such an
+//! update is being replicated, the actor therefore *pauses* that session and continues with the others.
+//!
 //! Actors are built on the `ractor` crate, without its name registry or process groups. An actor
 //! lives for at most one leadership term, and is linked to that term's [`supervisor`]. The actor's
 //! handle stops working when the term ends.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -14,7 +18,7 @@ use std::time::Duration;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent};
-use nethical_ledger::command::ActorKeys;
+use nethical_ledger::command::{ActorKeys, HeaderV1};
 use nethical_ledger::outcome::OutcomeV1;
 use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
@@ -26,7 +30,7 @@ use nethical_raft::group::ProposeError;
 use crate::decide::LeaderContext;
 use crate::decide::actor::command::{BuiltCommand, Observations};
 use crate::decide::actor::repeated_denials::DenialCache;
-use crate::decide::actor::request::{ActionRequest, ActorReply, Envelope};
+use crate::decide::actor::request::{ActionRequest, ActorReply, Envelope, Message, session_name};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::AppliedCommand;
 use crate::decide::observers::agent_names::NameSighting;
@@ -61,47 +65,68 @@ pub struct AgentState {
     builder: command::Builder,
     /// Whether the agent's name has been added to this node's directory of agent names.
     is_named: Arc<AtomicBool>,
+    /// The paused sessions by name, with their waiting requests. The requests' permits bound the queues.
+    paused: BTreeMap<String, VecDeque<Envelope>>,
 }
 
 impl Actor for AgentActor {
-    type Msg = Envelope;
+    type Msg = Message;
     type State = AgentState;
     type Arguments = Arc<LeaderState>;
 
     async fn pre_start(
         &self,
-        _myself: ActorRef<Envelope>,
+        _myself: ActorRef<Message>,
         leader_state: Arc<LeaderState>,
     ) -> Result<AgentState, ActorProcessingErr> {
-        let (denials, builder, is_named) = Default::default();
-        Ok(AgentState { leader_state, denials, builder, is_named })
+        let (denials, builder, is_named, paused) = Default::default();
+        Ok(AgentState { leader_state, denials, builder, is_named, paused })
     }
 
     async fn handle(
         &self,
-        myself: ActorRef<Envelope>,
-        mut envelope: Envelope,
+        myself: ActorRef<Message>,
+        message: Message,
         state: &mut AgentState,
     ) -> Result<(), ActorProcessingErr> {
-        if let Some(request) = envelope.request_mut()
-            && let Some(pending) = request.pending_scan.take()
-        {
-            request.scan = pending.finish().await.map(Arc::new);
+        match message {
+            Message::Decide(envelope) => state.process(myself, envelope).await,
+            Message::ResumeSession(session) => {
+                // If one of these requests pauses the session again, the rest return to its queue.
+                for envelope in state.paused.remove(&session).unwrap_or_default() {
+                    state.process(myself.clone(), envelope).await?;
+                }
+                Ok(())
+            }
         }
-        let LeaderContext { env, scheduler, .. } = &**state.leader_state.context();
-        let action = envelope.request_mut().map(|request| &request.action);
-        let Some(action) =
-            action.filter(|action| scheduler.must_offload(&*env.clock, &action.tenant, action.text_bytes()))
-        else {
-            state.decide(myself, envelope);
-            return Ok(());
-        };
-        // Offloading is rare. Box its future, so that it does not enlarge the future of every actor.
-        Box::pin(state.decide_in_pool(action.clone(), myself, envelope)).await
     }
 }
 
 impl AgentState {
+    /// Evaluates and proposes a request, or queues it if its session is paused.
+    async fn process(&mut self, myself: ActorRef<Message>, mut envelope: Envelope) -> Result<(), ActorProcessingErr> {
+        let Some(request) = envelope.request_mut() else { return Ok(()) };
+        if let Some(queue) = self.paused.get_mut(session_name(&request.action)) {
+            // A stale request goes before the new ones, which may depend on its update.
+            let is_new = |queued: &mut Envelope| queued.request_mut().is_some_and(|queued| queued.stale == 0);
+            let position = if request.stale > 0 { queue.iter_mut().position(is_new) } else { None };
+            queue.insert(position.unwrap_or(queue.len()), envelope);
+            return Ok(());
+        }
+        if let Some(pending) = request.pending_scan.take() {
+            request.scan = pending.finish().await.map(Arc::new);
+        }
+
+        let LeaderContext { env, scheduler, .. } = &**self.leader_state.context();
+        let action = &request.action;
+        if scheduler.must_offload(&*env.clock, &action.tenant, action.text_bytes()) {
+            // Offloading is rare. Box its future, so that it does not enlarge the future of every actor.
+            return Box::pin(self.decide_in_pool(action.clone(), myself, envelope)).await;
+        }
+        self.decide(myself, envelope);
+        Ok(())
+    }
+
     /// Returns a `denial-repeated` error if the action repeats a cached denial that is still valid.
     fn repeated(&self, request: &ActionRequest) -> Option<Problem> {
         if self.denials.is_empty() {
@@ -145,7 +170,7 @@ impl AgentState {
     async fn decide_in_pool(
         &mut self,
         action: Arc<Action>,
-        myself: ActorRef<Envelope>,
+        myself: ActorRef<Message>,
         envelope: Envelope,
     ) -> Result<(), ActorProcessingErr> {
         let mut moved = Self {
@@ -153,24 +178,31 @@ impl AgentState {
             denials: self.denials.clone(),
             builder: std::mem::take(&mut self.builder),
             is_named: self.is_named.clone(),
+            paused: std::mem::take(&mut self.paused),
         };
         let work = move || {
             moved.decide(myself, envelope);
-            moved.builder
+            moved
         };
         let LeaderContext { env, scheduler, .. } = &**self.leader_state.context();
-        let builder = scheduler.offload(&*env.clock, &action.tenant, action.text_bytes(), work).await;
-        self.builder = builder.ok_or("an offloaded evaluation panicked")?;
+        let moved = scheduler.offload(&*env.clock, &action.tenant, action.text_bytes(), work).await;
+        *self = moved.ok_or("an offloaded evaluation panicked")?;
         Ok(())
     }
 
-    fn decide(&mut self, myself: ActorRef<Envelope>, envelope: Envelope) {
+    fn decide(&mut self, myself: ActorRef<Message>, envelope: Envelope) {
         let (mut request, evaluated) = envelope.open(|request| self.evaluate(request));
         let (BuiltCommand { command, counted, grounds }, asked) = match evaluated {
             Ok(evaluated) => evaluated,
             Err(problem) => return request.settle(ActorReply::Problem(problem)),
         };
         request.span.propose(&request.action.request_id);
+        let updates_session = matches!(&command.header, HeaderV1::Decide(decide) if decide.marks.is_some());
+        let paused_session = updates_session.then(|| session_name(&request.action).to_owned());
+        if let Some(session) = &paused_session {
+            self.paused.insert(session.clone(), VecDeque::new());
+        }
+
         let leader_state = self.leader_state.clone();
         let denials = self.denials.clone();
         let is_named = self.is_named.clone();
@@ -180,7 +212,11 @@ impl AgentState {
             note(&leader_state, counted, &result);
             remember(&leader_state, &denials, asked, &result);
             report_name(&leader_state, &is_named, &request.action.agent, &result);
-            complete(&leader_state, myself, request, result, grounds);
+            complete(&leader_state, &myself, request, result, grounds);
+            if let Some(session) = paused_session {
+                // If the actor has stopped, it has already refused the waiting requests.
+                let _ = myself.send_message(Message::ResumeSession(session));
+            }
         };
         let proposal = Proposal { command, done: Box::new(done) };
         if let Err(refused) = self.leader_state.proposer().propose(proposal) {
@@ -237,7 +273,7 @@ fn note(leader_state: &LeaderState, counted: Observations, result: &ProposalResu
 /// `STALE_RETRIES_MAX` times.
 fn complete(
     leader_state: &LeaderState,
-    actor: ActorRef<Envelope>,
+    actor: &ActorRef<Message>,
     mut request: ActionRequest,
     result: ProposalResult,
     grounds: Vec<String>,
@@ -261,7 +297,7 @@ fn complete(
             sometimes!(true, "a stale evaluation was retried");
             metrics::counter!("nethical_stale_evaluations_total").increment(1);
             request.span.actor(&request.action.request_id);
-            Envelope::send(request, &actor);
+            Envelope::send(request, actor);
         }
         Ok(_) => {
             let detail = "the agent's state changed while its action was being evaluated; try again";

@@ -1,5 +1,5 @@
 //! Decides actions in a partition that this node leads. Each agent has an *actor*, a task that
-//! processes the agent's actions in order. This module submits actions to the actors, and converts
+//! processes each session's actions in order. This module submits actions to the actors, and converts
 //! the actors' replies to responses.
 //!
 //! If an action exceeds the partition's portion of a shared limit (its *lease*), this module

@@ -6,7 +6,7 @@
 //! caller can retry safely.
 //!
 //! A call's stream is chosen by the agent of its first action, so the node receives calls for the
-//! same agent in order. Calls for different agents may be reordered.
+//! same session in order. Calls for different sessions may be reordered.
 //!
 //! ```no_run
 //! # async fn example(action: nethical_protocol::action::Action) -> Result<(), Box<dyn std::error::Error>> {

@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 use nethical_ledger::share::TenantOwned;
 use nethical_protocol::ids::KeyedId;
 
-use crate::decide::actor::request::Envelope;
+use crate::decide::actor::request::Message;
 use crate::decide::actor::waiting::Pending;
 
 /// Identifies an agent by its tenant's keyed id and its name.
@@ -24,13 +24,13 @@ impl TenantOwned<Active> for AgentName {
 
 /// Handle to an agent's actor, with its number of pending actions and the time of its last use.
 pub(crate) struct Active {
-    pub(crate) actor: ActorRef<Envelope>,
+    pub(crate) actor: ActorRef<Message>,
     pub(crate) pending: Pending,
     /// Limits how many of the pending actions the external detector scans concurrently.
     pub(crate) scan_permits: Arc<Semaphore>,
     pub(crate) used: Duration,
 }
 
-pub(crate) fn is_alive(actor: &ActorRef<Envelope>) -> bool {
+pub(crate) fn is_alive(actor: &ActorRef<Message>) -> bool {
     !matches!(actor.get_status(), ractor::ActorStatus::Stopped | ractor::ActorStatus::Stopping)
 }

@@ -64,7 +64,7 @@ pub struct ActionRequest {
     pub scan: Option<Arc<ExternalScan>>,
     /// Channel on which the reply is sent.
     pub reply: oneshot::Sender<ActorReply>,
-    /// Permits that count this action against the tenant's and the agent's limits on queued
+    /// Permits that count this action against the limits of its tenant, agent and session on queued
     /// actions.
     pub permits: (QueuePermit, AgentPermit),
     /// Tracing span of the request's current stage.
@@ -86,7 +86,23 @@ impl ActionRequest {
     }
 }
 
-/// The message type of an agent's actor: a drop guard around an [`ActionRequest`].
+/// Returns the name of an action's session, which is its user if it has no session id.
+pub fn session_name(action: &Action) -> &str {
+    if action.session.is_empty() { action.verified_user() } else { &action.session }
+}
+
+/// A message to an agent's actor.
+#[allow(clippy::large_enum_variant, reason = "most messages are requests")]
+pub enum Message {
+    /// Decide an action.
+    Decide(Envelope),
+    /// The command that updates the session with this name has been applied or has failed.
+    ResumeSession(String),
+}
+
+impl ractor::Message for Message {}
+
+/// A drop guard around an [`ActionRequest`].
 ///
 /// If the actor stops or panics before it has evaluated the request, dropping the envelope replies
 /// with an error. The request has had no effect at that point, so the caller gets a definite error
@@ -96,14 +112,12 @@ pub struct Envelope {
     is_open: bool,
 }
 
-impl ractor::Message for Envelope {}
-
 impl Envelope {
     /// Sends a request to an actor's mailbox. If the actor has stopped, the caller receives an
     /// `overloaded` error.
-    pub fn send(request: ActionRequest, actor: &ActorRef<Self>) {
+    pub fn send(request: ActionRequest, actor: &ActorRef<Message>) {
         // A send error contains the envelope, which replies to the caller when it is dropped.
-        let _ = actor.send_message(Self { request: Some(request), is_open: false });
+        let _ = actor.send_message(Message::Decide(Self { request: Some(request), is_open: false }));
     }
 
     /// Returns the request, which stays in the envelope.

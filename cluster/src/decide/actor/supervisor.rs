@@ -78,7 +78,7 @@ mod tests {
     use super::*;
     use crate::decide::actor::request::ActionRequest;
     use crate::decide::actor::request::ActorReply;
-    use crate::decide::actor::request::Envelope;
+    use crate::decide::actor::request::{Envelope, Message};
     use crate::decide::actor::waiting::Pending;
     use crate::decide::actor::waiting::QueuePermits;
     use crate::rules::view::Tenant;
@@ -88,15 +88,16 @@ mod tests {
     struct FragileActor;
 
     impl Actor for FragileActor {
-        type Msg = Envelope;
+        type Msg = Message;
         type State = ();
         type Arguments = ();
 
-        async fn pre_start(&self, _: ActorRef<Envelope>, (): ()) -> Result<(), ActorProcessingErr> {
+        async fn pre_start(&self, _: ActorRef<Message>, (): ()) -> Result<(), ActorProcessingErr> {
             Ok(())
         }
 
-        async fn handle(&self, _: ActorRef<Envelope>, sent: Envelope, (): &mut ()) -> Result<(), ActorProcessingErr> {
+        async fn handle(&self, _: ActorRef<Message>, sent: Message, (): &mut ()) -> Result<(), ActorProcessingErr> {
+            let Message::Decide(sent) = sent else { return Ok(()) };
             let (request, ()) = sent.open(|request| assert_ne!(request.action.name, "poison"));
             request.settle(ActorReply::Unknown);
             Ok(())
@@ -123,9 +124,10 @@ mod tests {
         }
     }
 
-    fn send(actor: &ActorRef<Envelope>, pending: &Pending, name: &str) -> oneshot::Receiver<ActorReply> {
+    fn send(actor: &ActorRef<Message>, pending: &Pending, name: &str) -> oneshot::Receiver<ActorReply> {
         let tenant = Tenant { spec: TenantSpec::named("t"), keys: TenantKeys::new(&[7; 32]), id: KeyedId([1; 16]) };
-        let permits = (QueuePermits::default().enter(tenant.id).expect("capacity"), pending.enter().expect("capacity"));
+        let permits =
+            (QueuePermits::default().enter(tenant.id).expect("capacity"), pending.enter("").expect("capacity"));
         let action = Arc::new(Action { name: name.into(), ..Action::default() });
         let tenant = Arc::new(tenant);
         let (reply, answer) = oneshot::channel();

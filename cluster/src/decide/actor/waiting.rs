@@ -1,16 +1,16 @@
-//! Permits that bound the number of requests queued at a leader. Each agent has a small fixed
+//! Permits that bound the number of requests queued at a leader. Each agent and session has a fixed
 //! number of permits. Tenants get fair shares of the partition's permits
 //! ([`nethical_ledger::share`]), so that one overloading tenant cannot starve the others.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
 use nethical_ledger::share::Shares;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::KeyedId;
-use nethical_protocol::limits::{AGENT_PENDING_MAX, WAITING_PER_GROUP_MAX};
+use nethical_protocol::limits::{AGENT_PENDING_MAX, SESSION_PENDING_MAX, WAITING_PER_GROUP_MAX};
 
 /// A partition's permits for queued tenant requests: actions, settlements and lease requests.
 #[derive(Clone, Default)]
@@ -55,40 +55,61 @@ impl Drop for QueuePermit {
     }
 }
 
-/// Counter of an agent's pending actions.
+/// Counts an agent's pending actions.
 #[derive(Clone, Default)]
-pub struct Pending(Arc<AtomicUsize>);
+pub struct Pending(Arc<Mutex<PendingCounts>>);
+
+#[derive(Default)]
+struct PendingCounts {
+    total: usize,
+    by_session: BTreeMap<String, usize>,
+}
 
 impl Pending {
     /// Returns `true` if the agent has at least one pending action.
     pub fn is_busy(&self) -> bool {
-        self.0.load(Ordering::Acquire) > 0
+        self.0.lock().total > 0
     }
 
-    /// Acquires a permit for an action.
+    /// Acquires a permit for an action in a session.
     ///
     /// # Errors
-    /// Returns `overloaded` if the agent already has `AGENT_PENDING_MAX` pending actions.
-    pub fn enter(&self) -> Result<AgentPermit, Problem> {
-        let before = self.0.fetch_add(1, Ordering::AcqRel);
-        let permit = AgentPermit(self.clone());
-        if before < AGENT_PENDING_MAX {
-            return Ok(permit);
+    /// Returns `overloaded` at `SESSION_PENDING_MAX` pending actions in the session, or at
+    /// `AGENT_PENDING_MAX` in total.
+    pub fn enter(&self, session: &str) -> Result<AgentPermit, Problem> {
+        let mut counts = self.0.lock();
+        let overloaded = |owner: &str, count: usize| {
+            let detail = format!("this {owner} already has {count} actions waiting for a decision; try again later");
+            Err(Problem::new(Code::Overloaded, detail).retry_after_ms(100))
+        };
+        if counts.total >= AGENT_PENDING_MAX {
+            return overloaded("agent", AGENT_PENDING_MAX);
         }
-        let detail = format!(
-            "this agent already has {AGENT_PENDING_MAX} actions waiting for a decision; try again \
-            later"
-        );
-        Err(Problem::new(Code::Overloaded, detail).retry_after_ms(100))
+        let of_session = counts.by_session.entry(session.to_owned()).or_default();
+        if *of_session >= SESSION_PENDING_MAX {
+            return overloaded(if session.is_empty() { "agent" } else { "session" }, SESSION_PENDING_MAX);
+        }
+
+        *of_session += 1;
+        counts.total += 1;
+        Ok(AgentPermit { pending: self.clone(), session: session.to_owned() })
     }
 }
 
 /// An agent's permit for one pending action. It is released when dropped.
-pub struct AgentPermit(Pending);
+pub struct AgentPermit {
+    pending: Pending,
+    session: String,
+}
 
 impl Drop for AgentPermit {
     fn drop(&mut self) {
-        self.0.0.fetch_sub(1, Ordering::AcqRel);
+        let mut counts = self.pending.0.lock();
+        counts.total -= 1;
+        match counts.by_session.get_mut(&self.session) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(counts.by_session.remove(&self.session)),
+        }
     }
 }
 
@@ -111,9 +132,11 @@ mod tests {
     #[test]
     fn an_agents_permits_are_bounded_and_released_on_drop() {
         let pending = Pending::default();
-        let permits: Vec<AgentPermit> = std::iter::from_fn(|| pending.enter().ok()).collect();
+        let mut permits: Vec<AgentPermit> = std::iter::from_fn(|| pending.enter("flood").ok()).collect();
+        assert_eq!(permits.len(), SESSION_PENDING_MAX);
+        permits.extend((0..).map_while(|session: u32| pending.enter(&session.to_string()).ok()));
         assert!(permits.len() == AGENT_PENDING_MAX && pending.is_busy());
         drop(permits);
-        assert!(!pending.is_busy());
+        assert!(!pending.is_busy() && pending.0.lock().by_session.is_empty());
     }
 }

@@ -1,7 +1,7 @@
 //! Serves one QUIC stream. Responses are written in the order in which they complete, and several
 //! responses may be combined into one write.
 //!
-//! A single task dispatches the frames in the order in which they arrive, so that an agent's
+//! A single task dispatches the frames in the order in which they arrive, so that a session's
 //! actions stay in order.
 
 use std::collections::VecDeque;
