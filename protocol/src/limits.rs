@@ -196,7 +196,10 @@ pub const ALARMS_MAX: usize = 1_024;
 /// window uses up to 600 B). Each tenant is limited to its fair share.
 pub const COUNTERS_PER_GROUP_MAX: usize = 1_048_576;
 /// Maximum number of open reservations per agent.
-pub const RESERVATIONS_PER_AGENT_MAX: usize = 64;
+pub const RESERVATIONS_PER_AGENT_MAX: usize = 4_096;
+/// Maximum number of open reservations per user of an agent. Without a user it applies to the
+/// session, and without either to the agent.
+pub const RESERVATIONS_PER_USER_MAX: usize = 64;
 /// Maximum number of open reservations per partition (up to 1.6 KB each, 26 MB in total). Each
 /// tenant is limited to its fair share.
 pub const RESERVATIONS_PER_GROUP_MAX: usize = 16_384;
@@ -205,12 +208,11 @@ pub const RESERVATION_TTL_S_MAX: u64 = 3_600;
 /// Grace period for settling an expired reservation. During this period, a late settlement replaces
 /// the amount that was charged when the reservation expired.
 pub const RESERVATION_OVERDUE_S: u64 = 3_600;
-/// Maximum number of pending approvals per agent. With more, people would approve requests without
-/// reading them.
-pub const APPROVALS_PENDING_PER_AGENT_MAX: usize = 16;
-/// Maximum number of approval requests that one agent can create per hour, measured by the
-/// timestamps in the partition's log.
-pub const APPROVALS_PER_AGENT_HOUR_MAX: usize = 64;
+/// Maximum number of pending approvals per user of an agent. Without a user it applies to the
+/// session, and without either to the agent.
+pub const APPROVALS_PENDING_PER_USER_MAX: usize = 16;
+/// Maximum number of approvals that the same user, session or agent can request per hour of log time.
+pub const APPROVALS_PER_USER_HOUR_MAX: usize = 64;
 /// Maximum number of actions that one approval can allow if the approver extends it to similar
 /// actions.
 pub const APPROVAL_USES_MAX: u32 = 100;
@@ -219,9 +221,11 @@ pub const GROUPS_MAX: usize = 16;
 /// Maximum number of arguments whose values may vary when an approver extends an approval to
 /// similar actions.
 pub const APPROVAL_ANY_MAX: usize = 4;
-/// Maximum number of approvals that a partition stores, including finished approvals (about 350 B
-/// each, 6 MB in total). Each tenant is limited to its fair share.
-pub const APPROVALS_PER_GROUP_MAX: usize = 16_384;
+/// Maximum number of approvals that a partition stores, including finished approvals (about 900 B
+/// each, 60 MB in total). Each tenant is limited to its fair share.
+pub const APPROVALS_PER_GROUP_MAX: usize = 65_536;
+/// Maximum number of approvals that a partition stores for one agent, including finished approvals.
+pub const APPROVALS_PER_AGENT_MAX: usize = 24_576;
 /// Default lifetime of an approval.
 pub const APPROVAL_TTL_S_DEFAULT: u64 = 3_600;
 /// Maximum lifetime of an approval.
@@ -430,7 +434,7 @@ const _: () = {
     // The hourly limit on an agent's approvals is enforced by counting the stored approvals, so
     // they must be kept for at least an hour.
     assert!(APPROVAL_KEPT_S >= 3_600 && APPROVAL_TTL_S_DEFAULT <= APPROVAL_TTL_S_MAX);
-    assert!(APPROVALS_PENDING_PER_AGENT_MAX <= APPROVALS_PER_AGENT_HOUR_MAX);
+    assert!(APPROVALS_PENDING_PER_USER_MAX <= APPROVALS_PER_USER_HOUR_MAX);
     assert!(BODY_BYTES_DEFAULT <= BODY_BYTES_MAX);
     assert!(BODY_BYTES_MAX < FRAME_BYTES_MAX);
     assert!(ACTION_BYTES_MAX * 2 < BODY_BYTES_DEFAULT && BODY_BYTES_MAX < BODIES_BYTES_MAX);

@@ -7,26 +7,26 @@
 //! similar actions.
 //!
 //! Finished approvals are retained for a while, so that an approver who answers too late is told
-//! why. Each agent may have only a limited number of pending approvals, and may create
+//! why. Each [`Requester`] may have only a limited number of pending approvals, and may create
 //! only a limited number per hour. A partition stores a limited number of approvals, and tenants
 //! share that capacity ([`crate::share`]). The `ledger::review` module checks actions against
 //! approvals.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::ids::{ControlRevision, KeyedId, Slot};
 use nethical_protocol::limits::{
-    APPROVAL_KEPT_S, APPROVAL_USES_MAX, APPROVALS_PENDING_PER_AGENT_MAX, APPROVALS_PER_AGENT_HOUR_MAX,
-    APPROVALS_PER_GROUP_MAX,
+    APPROVAL_KEPT_S, APPROVAL_USES_MAX, APPROVALS_PENDING_PER_USER_MAX, APPROVALS_PER_AGENT_MAX,
+    APPROVALS_PER_GROUP_MAX, APPROVALS_PER_USER_HOUR_MAX,
 };
 use nethical_protocol::probe;
 
 use crate::agent::AgentKey;
-use crate::command::{ApprovalPatternV1, ApprovalScopeV1};
+use crate::command::{ApprovalPatternV1, ApprovalScopeV1, Requester};
 use crate::outcome::ApprovalState;
 use crate::sessions::SessionKey;
-use crate::share::{FairMap, TenantOwned};
+use crate::share::{Counts, FairMap, TenantOwned};
 
 const SECOND_NS: u64 = 1_000_000_000;
 const HOUR_NS: u64 = 3_600 * SECOND_NS;
@@ -74,6 +74,10 @@ pub struct Approval {
 }
 
 impl Approval {
+    fn requester(&self) -> Requester {
+        Requester::new(self.agent, self.session, self.user)
+    }
+
     pub(crate) fn session_key(&self) -> SessionKey {
         SessionKey::new(self.agent, self.session, self.user)
     }
@@ -94,39 +98,39 @@ impl TenantOwned<Approval> for ApprovalKey {
     }
 }
 
-/// Approvals of one agent.
-#[derive(Debug, Clone, Default)]
-struct AgentApprovals {
-    pending: usize,
-    /// Leaf indexes of the agent's approvals, in order of creation.
-    opened: BTreeSet<u64>,
-    /// The same approvals as (action digest, leaf index).
-    by_digest: BTreeSet<(KeyedId, u64)>,
-}
-
-/// All approvals of a partition.
+/// All approvals of a partition. The indexes are derived from `known`.
 #[derive(Debug, Clone, Default)]
 pub struct Approvals {
     known: FairMap<ApprovalKey, Approval>,
-    /// The approvals of each agent. This index is derived from `known`.
-    by_agent: BTreeMap<AgentKey, AgentApprovals>,
+    /// The requester and leaf index of each approval.
+    by_requester: BTreeSet<(Requester, u64)>,
+    /// The agent, digest and leaf index of each approval.
+    by_digest: BTreeSet<(AgentKey, KeyedId, u64)>,
+    by_agent: Counts<AgentKey>,
 }
 
 impl Approvals {
-    /// Returns `true` if neither the agent nor its tenant has reached its maximum number of
-    /// approvals.
-    pub fn has_capacity(&self, agent: &AgentKey, now_ns: u64) -> bool {
-        if !self.known.tenants().admits(agent.tenant, APPROVALS_PER_GROUP_MAX) {
-            return false;
+    /// Returns `true` if the requester, its agent and its tenant have room for another approval.
+    pub fn has_capacity(&self, requester: Requester, now_ns: u64) -> bool {
+        let mut pending = 0;
+        let mut recent = 0;
+        for (_, known) in self.of(requester).filter(|(_, known)| known.state != ApprovalState::Closed) {
+            pending += usize::from(known.state == ApprovalState::Pending);
+            // This count is complete, because approvals are retained for more than an hour.
+            recent += usize::from(now_ns.saturating_sub(known.at_ns) < HOUR_NS);
         }
-        let Some(of_agent) = self.by_agent.get(agent) else { return true };
-        let keys = of_agent.opened.iter().rev().map(|&leaf_index| ApprovalKey { slot: agent.slot, leaf_index });
-        let newest_first = keys.map_while(|key| self.known.get(&key));
-        // Count the agent's approvals from the last hour. The count is complete, because approvals
-        // are retained for more than an hour.
-        let recent = newest_first.take_while(|known| now_ns.saturating_sub(known.at_ns) < HOUR_NS);
-        let recent = recent.filter(|known| known.state != ApprovalState::Closed).count();
-        of_agent.pending < APPROVALS_PENDING_PER_AGENT_MAX && recent < APPROVALS_PER_AGENT_HOUR_MAX
+        self.known.tenants().admits(requester.agent.tenant, APPROVALS_PER_GROUP_MAX)
+            && self.by_agent.of(&requester.agent) < APPROVALS_PER_AGENT_MAX
+            && pending < APPROVALS_PENDING_PER_USER_MAX
+            && recent < APPROVALS_PER_USER_HOUR_MAX
+    }
+
+    /// Iterates over a requester's approvals and their leaf indexes, newest first.
+    fn of(&self, requester: Requester) -> impl Iterator<Item = (u64, &Approval)> {
+        let own = self.by_requester.range((requester, 0)..=(requester, u64::MAX)).rev();
+        own.filter_map(|&(requester, leaf_index)| {
+            Some((leaf_index, self.known.get(&ApprovalKey { slot: requester.agent.slot, leaf_index })?))
+        })
     }
 
     /// Returns the approval with this key.
@@ -135,12 +139,12 @@ impl Approvals {
     }
 
     /// Returns an agent's newest approval for the action with this digest, whatever its state.
-    pub fn newest(&self, agent: &AgentKey, digest: KeyedId) -> Option<(ApprovalKey, &Approval)> {
-        let of_agent = self.by_agent.get(agent)?;
+    pub fn newest(&self, requester: Requester, digest: KeyedId) -> Option<(ApprovalKey, &Approval)> {
+        let agent = requester.agent;
         let leaf_index = if probe::planted("approval-digest-ignored") {
-            *of_agent.opened.last()?
+            self.of(requester).next()?.0
         } else {
-            of_agent.by_digest.range((digest, 0)..=(digest, u64::MAX)).next_back()?.1
+            self.by_digest.range((agent, digest, 0)..=(agent, digest, u64::MAX)).next_back()?.2
         };
         let key = ApprovalKey { slot: agent.slot, leaf_index };
         Some((key, self.known.get(&key)?))
@@ -159,22 +163,15 @@ impl Approvals {
     /// Adds an approval. Keys are never reused.
     pub fn insert(&mut self, key: ApprovalKey, approval: Approval) {
         if self.known.insert(key, approval).is_none() {
-            let of_agent = self.by_agent.entry(approval.agent).or_default();
-            of_agent.opened.insert(key.leaf_index);
-            of_agent.by_digest.insert((approval.digest, key.leaf_index));
-            of_agent.pending += usize::from(approval.state == ApprovalState::Pending);
+            self.by_requester.insert((approval.requester(), key.leaf_index));
+            self.by_digest.insert((approval.agent, approval.digest, key.leaf_index));
+            self.by_agent.add(approval.agent);
         }
     }
 
     /// Changes the state of an approval and returns the updated approval.
     pub fn transition(&mut self, key: &ApprovalKey, state: ApprovalState, leaf_index: u64) -> Option<Approval> {
         let known = self.known.get_mut(key)?;
-        if known.state == ApprovalState::Pending
-            && state != ApprovalState::Pending
-            && let Some(of_agent) = self.by_agent.get_mut(&known.agent)
-        {
-            of_agent.pending = of_agent.pending.saturating_sub(1);
-        }
         known.state = state;
         match state {
             ApprovalState::Approved | ApprovalState::Denied => known.word_leaf = leaf_index,
@@ -232,28 +229,19 @@ impl Approvals {
         }
     }
 
-    /// Iterates over an agent's granted approvals that cover more than one exact action, newest
+    /// Iterates over a requester's granted approvals that cover more than one exact action, newest
     /// first.
-    pub fn widened<'a>(&'a self, agent: &AgentKey) -> impl Iterator<Item = (u64, ApprovalPatternV1)> + use<'a> {
-        let slot = agent.slot;
-        let opened = self.by_agent.get(agent).into_iter().flat_map(|of| of.opened.iter().rev());
-        opened.filter_map(move |leaf_index| {
-            let known = self.known.get(&ApprovalKey { slot, leaf_index: *leaf_index })?;
-            let counts = known.state == ApprovalState::Approved && !known.common.digest.is_none();
-            counts.then_some((*leaf_index, known.common))
-        })
+    pub fn widened(&self, requester: Requester) -> impl Iterator<Item = (u64, ApprovalPatternV1)> {
+        self.of(requester)
+            .filter(|(_, known)| known.state == ApprovalState::Approved && !known.common.digest.is_none())
+            .map(|(leaf_index, known)| (leaf_index, known.common))
     }
 
     /// Deletes an approval.
     pub fn forget(&mut self, key: &ApprovalKey) {
         let Some(gone) = self.known.remove(key) else { return };
-        if let Some(of_agent) = self.by_agent.get_mut(&gone.agent) {
-            of_agent.opened.remove(&key.leaf_index);
-            of_agent.by_digest.remove(&(gone.digest, key.leaf_index));
-            of_agent.pending = of_agent.pending.saturating_sub(usize::from(gone.state == ApprovalState::Pending));
-            if of_agent.opened.is_empty() {
-                self.by_agent.remove(&gone.agent);
-            }
-        }
+        self.by_requester.remove(&(gone.requester(), key.leaf_index));
+        self.by_digest.remove(&(gone.agent, gone.digest, key.leaf_index));
+        self.by_agent.remove(&gone.agent);
     }
 }

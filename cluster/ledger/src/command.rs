@@ -512,7 +512,29 @@ pub struct CostV1 {
     pub is_reserved: bool,
 }
 
+/// The owner of approvals and reservations, for the purpose of bounding their number. It is the
+/// action's user, or else its session. An agent's actions that have neither share one requester.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Requester {
+    /// The agent that acts.
+    pub agent: ActorKeys,
+    /// Keyed id of the user or session, or [`KeyedId::NONE`].
+    pub id: KeyedId,
+}
+
+impl Requester {
+    /// Returns the requester of an action with these keyed ids.
+    pub fn new(agent: ActorKeys, session: KeyedId, user: KeyedId) -> Self {
+        Self { agent, id: if user.is_none() { session } else { user } }
+    }
+}
+
 impl DecideV1 {
+    /// Returns the owner of the action's approval or reservation.
+    pub fn requester(&self) -> Requester {
+        Requester::new(self.actor, self.session, self.user)
+    }
+
     /// Returns the key of the action's session.
     pub fn session_key(&self) -> SessionKey {
         SessionKey::new(self.actor, self.session, self.user)

@@ -90,6 +90,33 @@ impl Shares {
     }
 }
 
+/// Number of items that each owner has in a table. It stores no zeros.
+#[derive(Debug, Clone)]
+pub(crate) struct Counts<Owner>(BTreeMap<Owner, usize>);
+
+impl<Owner> Default for Counts<Owner> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<Owner: Ord> Counts<Owner> {
+    pub fn of(&self, owner: &Owner) -> usize {
+        self.0.get(owner).copied().unwrap_or(0)
+    }
+
+    pub fn add(&mut self, owner: Owner) {
+        *self.0.entry(owner).or_default() += 1;
+    }
+
+    pub fn remove(&mut self, owner: &Owner) {
+        match self.0.get_mut(owner) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(self.0.remove(owner)),
+        }
+    }
+}
+
 /// A key of a [`FairMap`]. The key and its value together determine which tenant holds the item's
 /// permit.
 pub trait TenantOwned<V>: Ord {

@@ -370,7 +370,8 @@ fn reason_text(view: &ControlView, recorded: &DecisionLeaf, kind: u8, number: u6
             ("risk", format!("the agent's risk tier is {}", RiskTier::ALL[(number as usize).min(3)].as_str()))
         }
         reason::RESERVATIONS_FULL => {
-            let detail = "the agent or its tenant has too many open reservations; settle or release some of them";
+            let detail = "there are too many open reservations; settle or release some, and name the user or the \
+                session if the agent serves several people";
             ("reservations-full", detail.to_owned())
         }
         reason::SESSION_EVICTED => {
@@ -396,7 +397,8 @@ fn reason_text(view: &ControlView, recorded: &DecisionLeaf, kind: u8, number: u6
         ),
         reason::APPROVAL_OPENED => return None,
         reason::APPROVALS_FULL => {
-            let detail = "the agent or its tenant has too many approval requests; wait until some are resolved";
+            let detail = "there are too many approval requests; wait until some are resolved, and name the user or \
+                the session if the agent serves several people";
             ("approvals-full", detail.to_owned())
         }
         reason::APPROVED => ("approved", format!("the required approval was granted (audit record {number})")),

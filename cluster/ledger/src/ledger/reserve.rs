@@ -45,10 +45,12 @@ impl Ledger {
         leases.map(|lease| LeasePrefetchV1 { lease, is_critical: false }).collect()
     }
 
-    /// Returns `true` if the agent and its tenant have room for another reservation, and `holds`
+    /// Returns `true` if there is room for another reservation, and `holds`
     /// does not involve too many counters.
     pub(super) fn may_reserve(&self, decide: &DecideV1, holds: &[Hold]) -> bool {
-        self.reservations.has_capacity(&decide.actor) && holds.len() <= LIMITS_MATCHING_MAX && decide.reserve_ttl_s > 0
+        self.reservations.has_capacity(&decide.requester())
+            && holds.len() <= LIMITS_MATCHING_MAX
+            && decide.reserve_ttl_s > 0
     }
 
     /// Stores the reservation of an allowed action. Its key contains the index of the audit leaf
@@ -58,10 +60,12 @@ impl Ledger {
         let until_ns = self.now_ns.saturating_add(u64::from(decide.reserve_ttl_s).saturating_mul(SECOND_NS));
         let costs = decide.costs.iter().filter(|cost| cost.is_reserved).copied().collect();
         let agent = decide.actor;
+        let requester = decide.requester().id;
         let at_ns = self.now_ns;
         let billing = decide.billing.clone();
         self.arm(until_ns, Timer::Reservation(key));
-        self.reservations.insert(key, Reservation { agent, at_ns, until_ns, costs, holds, billing, is_overdue: false });
+        self.reservations
+            .insert(key, Reservation { agent, requester, at_ns, until_ns, costs, holds, billing, is_overdue: false });
     }
 
     pub(super) fn settle_reservation(&mut self, settle: &SettleV1) -> OutcomeV1 {

@@ -14,7 +14,7 @@
 //! - A caller may state which approval it expects. This can only block the action.
 //! - A denial counts once as a violation, however often the agent retries the action.
 //! - A pending approval may be closed without being approved or denied. It then does not count
-//!   towards the agent's maximum number of approvals. An approved one is closed only on request,
+//!   towards the requester's maximum number of approvals. An approved one is closed only on request,
 //!   when an always-allow grant takes its place.
 //! - Only the first answer (approve or deny) takes effect. Repeating that answer yields a
 //!   duplicate, and the opposite answer yields a conflict. Both outcomes refer to the audit leaf of
@@ -29,7 +29,7 @@ use super::expire::Timer;
 use super::{ExpiredItem, ExpiredKindV1, Ledger};
 use crate::approval::{Approval, ApprovalKey};
 use crate::command::{
-    ActorKeys, ApprovalDecisionV1, ApprovalPatternV1, ApprovalScopeV1, DecideV1, EvaluationV1, VerdictOrAllow,
+    ApprovalDecisionV1, ApprovalPatternV1, ApprovalScopeV1, DecideV1, EvaluationV1, Requester, VerdictOrAllow,
 };
 use crate::outcome::{ApprovalResolvedV1, ApprovalState, OutcomeV1, ReasonV1};
 
@@ -42,7 +42,7 @@ pub(super) enum Review {
     NotNeeded,
     /// A new approval is needed, which will expire at this log time.
     Open(u64),
-    /// The agent or its tenant has reached its maximum number of approvals.
+    /// The requester, agent or tenant has reached its maximum number of approvals.
     Full,
     /// The approval with this key overrides the escalation.
     Approved(ApprovalKey),
@@ -93,10 +93,10 @@ impl Ledger {
         self.approvals.iter().map(|(key, known)| (*key, *known))
     }
 
-    /// Iterates over an agent's currently granted approvals that cover more than one exact action,
+    /// Iterates over a requester's currently granted approvals that cover more than one exact action,
     /// newest first.
-    pub fn widened<'a>(&'a self, actor: &ActorKeys) -> impl Iterator<Item = (u64, ApprovalPatternV1)> + use<'a> {
-        self.approvals.widened(actor)
+    pub fn widened(&self, requester: Requester) -> impl Iterator<Item = (u64, ApprovalPatternV1)> {
+        self.approvals.widened(requester)
     }
 
     /// Checks whether an escalated action has a valid approval or needs a new one. Does not modify
@@ -122,13 +122,15 @@ impl Ledger {
     /// approval, an always-allow grant, a widened approval, or a pending approval.
     fn find_approval(&self, decide: &DecideV1, now_ns: u64) -> Option<Review> {
         let exact =
-            self.approvals.newest(&decide.actor, decide.review.digest).and_then(|(key, known)| match known.state {
-                ApprovalState::Denied if now_ns < known.until_ns => Some(Review::Denied(known.word_leaf)),
-                _ if known.policy_rev != decide.policy_rev => None,
-                ApprovalState::Pending => Some(Review::Pending(key)),
-                ApprovalState::Approved => Some(Review::Approved(key)),
-                ApprovalState::Used if probe::planted("approval-used-twice") => Some(Review::Approved(key)),
-                _ => None,
+            self.approvals.newest(decide.requester(), decide.review.digest).and_then(|(key, known)| {
+                match known.state {
+                    ApprovalState::Denied if now_ns < known.until_ns => Some(Review::Denied(known.word_leaf)),
+                    _ if known.policy_rev != decide.policy_rev => None,
+                    ApprovalState::Pending => Some(Review::Pending(key)),
+                    ApprovalState::Approved => Some(Review::Approved(key)),
+                    ApprovalState::Used if probe::planted("approval-used-twice") => Some(Review::Approved(key)),
+                    _ => None,
+                }
             });
         match exact {
             Some(Review::Denied(_) | Review::Approved(_)) => exact,
@@ -150,7 +152,7 @@ impl Ledger {
     }
 
     fn may_open(&self, decide: &DecideV1, now_ns: u64) -> Review {
-        if decide.review.digest.is_none() || !self.approvals.has_capacity(&decide.actor, now_ns) {
+        if decide.review.digest.is_none() || !self.approvals.has_capacity(decide.requester(), now_ns) {
             sometimes!(true, "an agent requested too many approvals");
             return Review::Full;
         }

@@ -14,13 +14,13 @@
 use std::collections::BTreeMap;
 
 use nethical_protocol::ids::{KeyedId, LimitNumber, Slot};
-use nethical_protocol::limits::{RESERVATIONS_PER_AGENT_MAX, RESERVATIONS_PER_GROUP_MAX};
+use nethical_protocol::limits::{RESERVATIONS_PER_AGENT_MAX, RESERVATIONS_PER_GROUP_MAX, RESERVATIONS_PER_USER_MAX};
 use nethical_protocol::sha256::Sha256;
 
 use crate::agent::AgentKey;
-use crate::command::{BillingV1, CostV1, RequestKey};
+use crate::command::{BillingV1, CostV1, RequestKey, Requester};
 use crate::quota::judgement::Hold;
-use crate::share::{FairMap, TenantOwned};
+use crate::share::{Counts, FairMap, TenantOwned};
 
 /// A placeholder MAC for expired reservations. The deduplication table normally stores the MAC of
 /// the settlement, but an expired reservation has no settlement. The probability that a real MAC
@@ -53,6 +53,8 @@ impl ReservationKey {
 pub struct Reservation {
     /// The agent that made the reservation.
     pub agent: AgentKey,
+    /// The user or session that the reservation counts against ([`Requester::id`]).
+    pub requester: KeyedId,
     /// Log time of the decision, in nanoseconds.
     pub at_ns: u64,
     /// Log time at which the reservation expires, in nanoseconds (exclusive).
@@ -79,14 +81,17 @@ impl TenantOwned<Reservation> for ReservationKey {
 pub struct Reservations {
     live: FairMap<ReservationKey, Reservation>,
     /// The number of live reservations of each agent. Derived from `live`.
-    by_agent: BTreeMap<AgentKey, usize>,
+    by_agent: Counts<AgentKey>,
+    /// The same for each requester.
+    by_requester: Counts<Requester>,
 }
 
 impl Reservations {
-    /// Returns `true` if both the agent and its tenant have room for another reservation.
-    pub fn has_capacity(&self, agent: &AgentKey) -> bool {
-        let is_admitted = self.live.tenants().admits(agent.tenant, RESERVATIONS_PER_GROUP_MAX);
-        is_admitted && self.count_of(agent) < RESERVATIONS_PER_AGENT_MAX
+    /// Returns `true` if the requester, its agent and its tenant have room for another reservation.
+    pub fn has_capacity(&self, requester: &Requester) -> bool {
+        self.live.tenants().admits(requester.agent.tenant, RESERVATIONS_PER_GROUP_MAX)
+            && self.by_agent.of(&requester.agent) < RESERVATIONS_PER_AGENT_MAX
+            && self.by_requester.of(requester) < RESERVATIONS_PER_USER_MAX
     }
 
     /// Returns `true` if the tenant has room to keep another overdue reservation, which has expired
@@ -99,11 +104,6 @@ impl Reservations {
     /// Returns a reservation, whether it is live or overdue.
     pub fn get(&self, key: &ReservationKey) -> Option<&Reservation> {
         self.live.get(key)
-    }
-
-    /// Returns the number of the agent's live reservations, excluding overdue ones.
-    pub fn count_of(&self, agent: &AgentKey) -> usize {
-        self.by_agent.get(agent).copied().unwrap_or(0)
     }
 
     /// Returns the number of reservations, including overdue ones.
@@ -130,21 +130,21 @@ impl Reservations {
 
     /// Adds a reservation. Each key is used only once.
     pub fn insert(&mut self, key: ReservationKey, reservation: Reservation) {
-        let agent = reservation.agent;
+        let requester = Requester { agent: reservation.agent, id: reservation.requester };
         let is_overdue = reservation.is_overdue;
         if self.live.insert(key, reservation).is_none() && !is_overdue {
-            *self.by_agent.entry(agent).or_default() += 1;
+            self.by_agent.add(requester.agent);
+            self.by_requester.add(requester);
         }
     }
 
     /// Removes a reservation and returns it.
     pub fn take(&mut self, key: &ReservationKey) -> Option<Reservation> {
         let taken = self.live.remove(key)?;
-        let left = self.count_of(&taken.agent).saturating_sub(usize::from(!taken.is_overdue));
-        match left {
-            0 => self.by_agent.remove(&taken.agent),
-            left => self.by_agent.insert(taken.agent, left),
-        };
+        if !taken.is_overdue {
+            self.by_agent.remove(&taken.agent);
+            self.by_requester.remove(&Requester { agent: taken.agent, id: taken.requester });
+        }
         Some(taken)
     }
 }

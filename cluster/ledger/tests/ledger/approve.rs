@@ -9,7 +9,7 @@ use nethical_protocol::control::ControlFact;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{
-    APPROVAL_KEPT_S, APPROVALS_PENDING_PER_AGENT_MAX, APPROVALS_PER_AGENT_HOUR_MAX, APPROVALS_PER_GROUP_MAX,
+    APPROVAL_KEPT_S, APPROVALS_PENDING_PER_USER_MAX, APPROVALS_PER_GROUP_MAX, APPROVALS_PER_USER_HOUR_MAX,
 };
 use proptest::prelude::*;
 
@@ -45,7 +45,7 @@ fn has_capacity(asked: &[Asked], agent: usize, now_ns: u64) -> bool {
     let of_agent = || asked.iter().filter(|one| one.agent == agent);
     let pending = of_agent().filter(|one| one.approved.is_none() && !one.is_over(now_ns)).count();
     let recent = of_agent().filter(|one| now_ns - one.at_ns < 3_600 * SECOND_NS).count();
-    pending < APPROVALS_PENDING_PER_AGENT_MAX && recent < APPROVALS_PER_AGENT_HOUR_MAX
+    pending < APPROVALS_PENDING_PER_USER_MAX && recent < APPROVALS_PER_USER_HOUR_MAX
 }
 
 /// A test step: the time to wait, the kind of step, the agent, the action, which approval to answer,
@@ -165,9 +165,8 @@ fn a_widened_approval_allows_covered_actions_until_it_is_used_up_or_expires() {
     let common = ApprovalPatternV1 { digest: id("commit"), ..ApprovalPatternV1::default() };
     let reach = ApprovalScopeV1 { uses: 3, ttl_s: 60, common };
     bench.apply(HeaderV1::DecideApproval(ApprovalDecisionV1 { reach, ..bench.word(approval, true, "ann") }));
-    let key = bench.decision("a").actor;
-    assert_eq!(bench.ledger.widened(&key).collect::<Vec<_>>(), [(approval, common)]);
-    assert_eq!(bench.ledger.widened(&bench.decision("b").actor).count(), 0, "it is another agent's");
+    assert_eq!(bench.ledger.widened(bench.decision("a").requester()).collect::<Vec<_>>(), [(approval, common)]);
+    assert_eq!(bench.ledger.widened(bench.decision("b").requester()).count(), 0, "it is another agent's");
 
     let of = |name: &str| Some(ApprovalClaimV1 { approval, digest: id(name) });
     bench.now_ns += 30 * SECOND_NS;
@@ -214,7 +213,7 @@ fn a_widened_approval_does_not_override_a_denial() {
 #[test]
 fn a_closed_approval_allows_nothing_and_does_not_count_towards_any_limit() {
     let mut bench = Bench::ready();
-    for _ in 0..=APPROVALS_PER_AGENT_HOUR_MAX {
+    for _ in 0..=APPROVALS_PER_USER_HOUR_MAX {
         let mut decide = bench.decision(AGENTS[0]);
         decide.evaluation.verdict = VerdictOrAllow(Verdict::Escalate);
         decide.review.digest = id(ACTIONS[0]);

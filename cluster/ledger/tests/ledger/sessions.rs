@@ -1,11 +1,13 @@
 //! Tests that the sessions and users of one agent do not affect each other.
 
 use nethical_ledger::agent::behaviour::{EXFILTRATION, label_bits};
-use nethical_ledger::command::{DecideV1, HeaderV1, TaintUpdateV1};
+use nethical_ledger::command::{DecideV1, HeaderV1, TaintUpdateV1, VerdictOrAllow};
 use nethical_ledger::ledger::Ledger;
 use nethical_ledger::outcome::{OutcomeV1, ReasonV1, Stale};
 use nethical_protocol::decision::Verdict;
-use nethical_protocol::limits::{SESSION_IDLE_S, SESSIONS_BYTES_MAX};
+use nethical_protocol::limits::{
+    APPROVALS_PENDING_PER_USER_MAX, RESERVATIONS_PER_USER_MAX, SESSION_IDLE_S, SESSIONS_BYTES_MAX,
+};
 
 use crate::bench::{Bench, SECOND_NS, id};
 
@@ -78,4 +80,36 @@ fn a_full_table_blocks_evicted_sessions_and_admits_new_ones() {
         assert_eq!((decided.verdict, decided.reasons), (Verdict::Block, vec![ReasonV1::SessionEvicted]));
     }
     assert_eq!(bench.decide(observation(&bench, customers, 1)).verdict, Verdict::Allow);
+}
+
+fn escalated(bench: &Bench, customer: usize) -> DecideV1 {
+    let mut decide = action(bench, customer);
+    decide.evaluation.verdict = VerdictOrAllow(Verdict::Escalate);
+    decide.review.digest = id(&format!("refund {}", bench.ledger.leaf_count()));
+    decide
+}
+
+fn reserving(bench: &Bench, customer: usize) -> DecideV1 {
+    let mut decide = DecideV1 { reserve_ttl_s: 60, ..action(bench, customer) };
+    decide.costs[0].is_reserved = true;
+    decide
+}
+
+/// Checks that one user can make only `per_user` requests, even in new sessions, and that `others`
+/// users can then make theirs.
+fn check_bound(request: fn(&Bench, usize) -> DecideV1, per_user: usize, others: usize) {
+    let mut bench = Bench::ready();
+    for session in 0..=per_user {
+        let verdict = bench.decide(DecideV1 { user: id("eve"), ..request(&bench, session) }).verdict;
+        assert_eq!(verdict == Verdict::Block, session == per_user);
+    }
+    for customer in 0..others {
+        assert_ne!(bench.decide(request(&bench, customer)).verdict, Verdict::Block, "{customer}");
+    }
+}
+
+#[test]
+fn approvals_and_reservations_are_bounded_per_user() {
+    check_bound(escalated, APPROVALS_PENDING_PER_USER_MAX, 10_000);
+    check_bound(reserving, RESERVATIONS_PER_USER_MAX, 1_000);
 }

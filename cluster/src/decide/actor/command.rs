@@ -17,7 +17,7 @@ use nethical_analysis::{Analysis, Danger};
 use nethical_audit_store::body::{AnalysisFactsV1, BodyV1, PolicyFactsV1, ShadowV1};
 use nethical_ledger::command::{
     ActorKeys, ApprovalClaimV1, ApprovalInputV1, ApprovalPatternV1, BillingV1, CommandV1, CostV1, DecideV1,
-    EvaluationV1, HeaderV1, VerdictOrAllow,
+    EvaluationV1, HeaderV1, Requester, VerdictOrAllow,
 };
 use nethical_ledger::destinations::KnownDestinations;
 use nethical_ledger::hold::region_id;
@@ -175,7 +175,8 @@ impl Builder {
         let request = request_key(tenant, action);
         let digest = escalated_digest(tenant, action, &evaluated.analysis, &bundles, &evaluated.evaluation);
         let expected = expected_approval(log, action);
-        let covered = covering(leader_state, tenant, &actor, action, &evaluated.evaluation);
+        let requester = Requester::new(actor, subject.session, subject.user);
+        let covered = covering(leader_state, tenant, requester, action, &evaluated.evaluation);
         let mut grant = None;
         if evaluated.evaluation.verdict.0 == Verdict::Escalate {
             let causes =
@@ -492,14 +493,14 @@ fn escalated_digest(
 fn covering(
     leader_state: &LeaderState,
     tenant: &Tenant,
-    actor: &ActorKeys,
+    requester: Requester,
     action: &Action,
     found: &EvaluationV1,
 ) -> Option<ApprovalClaimV1> {
     if found.verdict.0 != Verdict::Escalate {
         return None;
     }
-    let widened: Vec<(u64, ApprovalPatternV1)> = leader_state.machine().lock().ledger.widened(actor).collect();
+    let widened: Vec<(u64, ApprovalPatternV1)> = leader_state.machine().lock().ledger.widened(requester).collect();
     let covers = |common: &ApprovalPatternV1| common_digest(tenant, action, &common.any, &found.rules) == common.digest;
     let (approval, common) = widened.into_iter().find(|(_, common)| covers(common))?;
     Some(ApprovalClaimV1 { approval, digest: common.digest })
