@@ -482,8 +482,7 @@ pub enum ControlFact {
         /// The agents to erase.
         agents: Vec<KeyedId>,
     },
-    /// The tenant's own policy bundle changed. Policy evaluations from before the change are stale,
-    /// and the tenant's open approvals are invalidated.
+    /// The tenant's own policy bundle changed. Policy evaluations from before the change are stale.
     TenantPolicy(KeyedId),
     /// An always-allow grant was removed. Evaluations from before the change are stale, because
     /// they may rely on it.

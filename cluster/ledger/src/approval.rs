@@ -15,7 +15,7 @@
 use std::collections::BTreeSet;
 
 use nethical_protocol::action::ActionKind;
-use nethical_protocol::ids::{ControlRevision, KeyedId, Slot};
+use nethical_protocol::ids::{KeyedId, Slot};
 use nethical_protocol::limits::{
     APPROVAL_KEPT_S, APPROVAL_USES_MAX, APPROVALS_PENDING_PER_USER_MAX, APPROVALS_PER_AGENT_MAX,
     APPROVALS_PER_GROUP_MAX, APPROVALS_PER_USER_HOUR_MAX,
@@ -50,12 +50,12 @@ pub struct Approval {
     pub user: KeyedId,
     /// Keyed id of the action's session, or [`KeyedId::NONE`].
     pub session: KeyedId,
-    /// Keyed digest of the exact action.
+    /// Keyed digest of the exact action and of `grounds`.
     pub digest: KeyedId,
     /// Kind of the action.
     pub kind: ActionKind,
-    /// Policy revision that escalated the action. The approval is invalid under any other revision.
-    pub policy_rev: ControlRevision,
+    /// Keyed digest of the rules and findings that escalated the action. It is needed for widening.
+    pub grounds: KeyedId,
     /// Log time of the escalation, in nanoseconds.
     pub at_ns: u64,
     /// Log time at which the approval expires, in nanoseconds (exclusive).
@@ -178,18 +178,6 @@ impl Approvals {
             _ => known.end_leaf = leaf_index,
         }
         Some(*known)
-    }
-
-    /// Invalidates all pending and approved approvals of a tenant. It sets their policy revision to
-    /// 0, which never matches the active revision.
-    pub fn void_all(&mut self, tenant: KeyedId) {
-        let open = self.known.iter().filter(|(_, known)| known.agent.tenant == tenant && known.state.is_open());
-        let keys: Vec<ApprovalKey> = open.map(|(key, _)| *key).collect();
-        for key in keys {
-            if let Some(known) = self.known.get_mut(&key) {
-                known.policy_rev = ControlRevision(0);
-            }
-        }
     }
 
     /// Makes all pending and approved approvals expire no later than `until_ns`, and returns how

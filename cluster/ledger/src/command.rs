@@ -828,6 +828,8 @@ pub struct ApprovalInputV1 {
     /// Keyed digest of the exact action, by which the ledger finds its approval. [`KeyedId::NONE`]
     /// means that the action cannot be approved.
     pub digest: KeyedId,
+    /// Keyed digest of the rules and findings that escalated the action. `digest` covers it.
+    pub grounds: KeyedId,
     /// Leaf index of the approval that the caller expects to apply. It is only compared with the
     /// approval that the ledger finds. If the approval belongs to another partition, the value is
     /// 0, which never matches.

@@ -105,9 +105,6 @@ pub enum OutcomeV1 {
     Reviewed(ApprovalResolvedV1),
     /// The approval does not exist, or ended too long ago. No audit leaf is added.
     NoApproval,
-    /// The approval cannot be granted, because the policy has changed since it was created. No
-    /// audit leaf is added.
-    ApprovalInvalidated,
     /// The key-encryption keys changed, or the data subjects' keys that they wrap changed. No audit
     /// leaf is added.
     KeysChanged,

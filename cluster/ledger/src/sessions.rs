@@ -129,6 +129,9 @@ impl SessionTable {
             let taint = Arc::make_mut(&mut entry.taint);
             taint.advance(now_ns);
             taint.add(marks, leaf_index);
+            if verdict.is_allowed() {
+                taint.renew_scripts(&marks.files);
+            }
             taint.flag(&marks.flagged, verdict, decide.review.digest);
             self.bytes += entry.bytes();
         }

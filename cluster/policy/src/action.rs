@@ -9,7 +9,7 @@ use serde::Deserialize;
 use nethical_analysis::detect::content::facts_of;
 use nethical_analysis::detect::external::ExternalScan;
 use nethical_analysis::detect::{Detectors, Field, Findings, PRIVATE_KEY_SEVERITY, SECRETS, redact, taxonomy};
-use nethical_analysis::environment::FileState;
+use nethical_analysis::environment::{FileMemory, FileState};
 use nethical_analysis::knowledge::entries::Trust;
 use nethical_analysis::literals::{self, Literal};
 use nethical_analysis::{Analysis, Danger, Effects, Environment, Footprint};
@@ -66,6 +66,10 @@ pub struct Evaluated<'a> {
     pub lifted: Verdict,
     /// The time limit for the approval, in seconds.
     pub approval_ttl_s: u32,
+    /// See [`PolicyResult::escalated_by`](crate::PolicyResult::escalated_by).
+    pub escalated_by: [u8; 32],
+    /// A number that changes whenever the session rewrites a script that the action may run.
+    pub scripts_version: u32,
     /// The detectors' findings with their positions, which are used to redact the audit record's
     /// body before it is encrypted.
     pub findings: Findings,
@@ -106,9 +110,11 @@ pub fn evaluate_in_session<'a>(
 ) -> Evaluated<'a> {
     let files = session.as_ref().and_then(SessionView::files);
     let declared = bundle.names.tools.effects(&action.tenant, &action.name);
-    let environment = Environment { files, declared, ..bundle.own.environment() };
+    let memory = files.clone().map(|files| files as Arc<dyn FileMemory>);
+    let environment = Environment { files: memory, declared, ..bundle.own.environment() };
     let mut analysis = detectors.read(action, &environment);
     analysis.external = external.cloned();
+    let scripts_version = files.map_or(0, |files| files.newest_script_version());
     let masked_path = dotenv::masked_path(action).map(|path| analysis.found.locate(&path.as_str().into()).path);
     if let Some(path) = &masked_path
         && action.kind != ActionKind::Observation
@@ -185,6 +191,8 @@ pub fn evaluate_in_session<'a>(
         remembered,
         lifted: result.lifted,
         approval_ttl_s: result.approval_ttl_s,
+        escalated_by: result.escalated_by,
+        scripts_version,
         findings,
         marks: TaintUpdateV1 { flagged, ..marks },
         destinations,

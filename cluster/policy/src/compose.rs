@@ -21,6 +21,7 @@ use std::sync::{Arc, LazyLock};
 
 use nethical_protocol::decision::{Obligation, Verdict};
 use nethical_protocol::limits::{APPROVAL_TTL_S_DEFAULT, REASONS_MAX};
+use nethical_protocol::sha256::Sha256;
 
 use super::rule::RuleText;
 use super::{PolicyResult, TENANT_PREFIX};
@@ -67,6 +68,7 @@ pub(super) fn compose(mut matched: Vec<&RuleText>) -> PolicyResult {
     let is_restricted = !obligations.is_empty() || matched.iter().any(|rule| rule.verdict == Verdict::Restrict);
     let lifted = if is_restricted { Verdict::Restrict } else { Verdict::Allow };
     let approval_ttl_s = approval_ttl_s(&matched);
+    let escalated_by = if verdict == Verdict::Escalate { escalation_digest(&matched) } else { [0; 32] };
 
     let recorded = select_recorded(matched, verdict);
     let reasons = recorded.iter().map(|rule| rule.sentence().into()).collect();
@@ -74,7 +76,19 @@ pub(super) fn compose(mut matched: Vec<&RuleText>) -> PolicyResult {
     rules.sort_unstable();
 
     let obligations = obligations.into_iter().collect();
-    PolicyResult { verdict, rules, obligations, reasons, lifted, approval_ttl_s, matches: Arc::default() }
+    PolicyResult { verdict, rules, obligations, reasons, lifted, approval_ttl_s, escalated_by, matches: Arc::default() }
+}
+
+/// Computes [`PolicyResult::escalated_by`]. The order of the rules and of their groups is ignored.
+fn escalation_digest(matched: &[&RuleText]) -> [u8; 32] {
+    let mut rules = BTreeSet::new();
+    for rule in matched.iter().filter(|rule| rule.verdict == Verdict::Escalate) {
+        let mut groups = rule.approvers.clone();
+        groups.sort_unstable();
+        // The joined string is unambiguous, because group names cannot contain commas.
+        rules.insert(Sha256::new_with_prefix(rule.hash()).chain_update(groups.join(",")).finalize());
+    }
+    Sha256::digest(Vec::from_iter(rules).concat())
 }
 
 fn requirements(rule: &RuleText) -> BTreeSet<Requirement<'_>> {

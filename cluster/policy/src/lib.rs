@@ -203,6 +203,8 @@ pub struct PolicyResult {
     /// The time limit for the approval, in seconds. It is the shortest limit among all escalating
     /// rules.
     pub approval_ttl_s: u32,
+    /// A digest of the ids and approver groups of all escalating rules, or zeros for another verdict.
+    pub escalated_by: [u8; 32],
     /// The indices of all matching rules, for use with [`Bundle::matched`]. The list is empty if
     /// this result combines the cluster's and a tenant's bundle.
     matches: Arc<[u16]>,

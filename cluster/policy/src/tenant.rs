@@ -107,6 +107,7 @@ impl DecidingBundles {
         evaluated.evaluation.rules = joint.rules;
         evaluated.obligations = joint.obligations;
         evaluated.reasons = joint.reasons;
+        evaluated.escalated_by = joint.escalated_by;
         evaluated.lifted = joint.lifted;
         evaluated.approval_ttl_s = joint.approval_ttl_s;
     }

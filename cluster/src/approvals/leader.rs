@@ -18,7 +18,7 @@ use nethical_protocol::api::ApprovalScope;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonFields, unknown};
 use nethical_protocol::ids::{DecisionId, KeyedId, NodeId, Slot};
-use nethical_protocol::limits::{APPROVAL_ANY_MAX, APPROVALS_PAGE_MAX, REASONS_MAX};
+use nethical_protocol::limits::{APPROVAL_ANY_MAX, APPROVALS_PAGE_MAX};
 use nethical_protocol::time::rfc3339;
 
 use crate::approvals::Approvals;
@@ -26,7 +26,7 @@ use crate::approvals::messages::{ApprovalsRequestV1, ApprovalsResponseV1, Resolv
 use crate::audit::reader::details::id_of;
 use crate::audit::reader::entry::{recorded, stored};
 use crate::audit::reader::subject_keys::{is_erased, person_of};
-use crate::decide::actor::content::{argument_id, common_digest, request_key};
+use crate::decide::actor::content::{approval_digest, argument_id, request_key};
 use crate::decide::actor::seal::BodyEncryptor;
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
@@ -53,8 +53,10 @@ async fn resolve_as_leader(
 ) -> Result<(Approval, bool), Problem> {
     let escalated = escalated_leaf(approvals, replica, request.approval).await?;
     let tenant = approvals.rules.view().tenant_of(escalated.tenant)?;
+    let key = ApprovalKey { slot: Slot(escalated.slot), leaf_index: request.approval.leaf_index };
+    let approval = || replica.machine.lock().ledger.approval(&key).ok_or_else(|| approval_not_found(request.approval));
     let reach = match request.approves {
-        true => reach_of(approvals, &tenant, &escalated, request).await?,
+        true => reach_of(approvals, &tenant, &escalated, approval()?.grounds, request).await?,
         false => ApprovalScopeV1::default(),
     };
     let record = stored(&approvals.reader, request.approval).await?;
@@ -76,10 +78,6 @@ async fn resolve_as_leader(
             };
             return Err(review_conflict(&leaf, &approver));
         }
-        OutcomeV1::ApprovalInvalidated => {
-            let detail = format!("approval {} is no longer valid, because the policy has changed", request.approval);
-            return Err(Problem::new(Code::ApprovalExpired, detail));
-        }
         OutcomeV1::Stale(_) => {
             return Err(Problem::new(
                 Code::NotLeader,
@@ -89,9 +87,7 @@ async fn resolve_as_leader(
         }
         _ => return Err(approval_not_found(request.approval)),
     };
-    let key = ApprovalKey { slot: Slot(escalated.slot), leaf_index: request.approval.leaf_index };
-    let known = replica.machine.lock().ledger.approval(&key).ok_or_else(|| approval_not_found(request.approval))?;
-    Ok((known, replayed))
+    Ok((approval()?, replayed))
 }
 
 /// Converts the requested scope of an approval to keyed ids. The scope can *widen* the approval to
@@ -101,6 +97,7 @@ async fn reach_of(
     approvals: &Arc<Approvals>,
     tenant: &Tenant,
     escalated: &DecisionLeaf,
+    grounds: KeyedId,
     request: &ResolveApprovalRequestV1,
 ) -> Result<ApprovalScopeV1, Problem> {
     let ApprovalScope { uses, ttl_s, variable_args } = &request.scope;
@@ -112,7 +109,6 @@ async fn reach_of(
     let refuse = |why: &str| {
         Problem::new(Code::InvalidChange, format!("this approval cannot be widened to cover other actions: {why}"))
     };
-    check_rules_complete(escalated)?;
     let (_, body) = recorded(&approvals.reader, request.approval).await?;
     let Some(BodyV1::Decision { action, .. }) = body else {
         return Err(refuse("the original action is no longer readable in the audit trail"));
@@ -127,25 +123,8 @@ async fn reach_of(
     }
     let mut open = [KeyedId::NONE; APPROVAL_ANY_MAX];
     open.iter_mut().zip(variable_args).for_each(|(slot, name)| *slot = argument_id(tenant, name));
-    let common = ApprovalPatternV1 { digest: common_digest(tenant, &action, &open, &escalated.rules), any: open };
+    let common = ApprovalPatternV1 { digest: approval_digest(tenant, &action, &open, grounds), any: open };
     Ok(ApprovalScopeV1 { common, ..exact })
-}
-
-/// Refuses to widen an approval to other actions if the escalated decision's list of rules may be
-/// truncated.
-///
-/// A widened approval covers actions that have the same list of recorded rules. If that list is
-/// full, further matching rules are left out of it. An action that triggers an extra rule could
-/// then have the same list and be approved by mistake.
-fn check_rules_complete(escalated: &DecisionLeaf) -> Result<(), Problem> {
-    if escalated.rules.len() < REASONS_MAX {
-        return Ok(());
-    }
-    let detail = format!(
-        "this approval cannot be widened to cover other actions: {REASONS_MAX} or more rules apply to the action; \
-         approve the exact action"
-    );
-    Err(Problem::new(Code::InvalidChange, detail))
 }
 
 /// Builds the command that records an approver's decision. Also returns the encrypted body of the
@@ -249,7 +228,7 @@ impl ApprovalsRequestV1 {
         let mut found: Vec<_> = all.filter(fits).collect();
         found.sort_unstable_by_key(|(id, _)| id.leaf_index);
         found.truncate((self.count as usize).min(APPROVALS_PAGE_MAX + 1));
-        Ok((machine.ledger.policy().map(|policy| policy.revision).unwrap_or_default(), found))
+        Ok(found)
     }
 }
 
@@ -271,15 +250,5 @@ mod tests {
         for state in [ApprovalState::Approved, ApprovalState::Denied] {
             assert_eq!(review_conflict(&leaf(state), "ann").code, Code::ApprovalConflict);
         }
-    }
-
-    #[test]
-    fn an_approval_is_not_widened_if_its_leaf_may_omit_rules() {
-        let check = |count: usize| {
-            let escalated = DecisionLeaf { rules: vec![[1; 8]; count], ..DecisionLeaf::default() };
-            check_rules_complete(&escalated).map_err(|problem| problem.code)
-        };
-        assert_eq!(check(REASONS_MAX - 1), Ok(()));
-        assert_eq!(check(REASONS_MAX), Err(Code::InvalidChange));
     }
 }

@@ -3,7 +3,7 @@
 use nethical_ledger::approval::Approval;
 use nethical_ledger::outcome::ApprovalState;
 use nethical_protocol::api::ApprovalScope;
-use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId};
+use nethical_protocol::ids::{DecisionId, GroupId, KeyedId};
 
 use crate::api::HookEvent;
 use crate::runtime::message::message;
@@ -85,8 +85,8 @@ leader_responses! {
     /// The approval after the approver's decision, and whether the request repeated an earlier
     /// decision.
     ReviewResponseV1 = (Approval, bool);
-    /// The partition's active policy revision, and the matching approvals sorted by id.
-    ApprovalsResponseV1 = (ControlRevision, Vec<(DecisionId, Approval)>);
+    /// The matching approvals, sorted by id.
+    ApprovalsResponseV1 = Vec<(DecisionId, Approval)>;
     /// The approvals that a hook event has made obsolete, and whether the event shows that a tool
     /// ran without a decision.
     HookEventResponseV1 = (Vec<DecisionId>, bool);

@@ -11,6 +11,7 @@ use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit_store::body::BodyV1;
 use nethical_ledger::approval::Approval;
 use nethical_ledger::outcome::ApprovalState;
+use nethical_policy::RuleText;
 use nethical_policy::grants::scope_of;
 use nethical_protocol::api::{
     ApprovalList, ApprovalQuery, ApprovalScope, ApprovalView, GrantScope, check_bytes, check_name,
@@ -52,15 +53,12 @@ pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<App
     let groups = reach.partitions.iter().copied();
     let asks = groups.filter(|group| after.is_none_or(|id| *group >= id.log.group)).map(request).collect();
     let (answers, silent) = call_leaders(&approvals.replicas, asks, TIMEOUT).await;
-    let mut found = Vec::new();
-    for (policy, page) in answers.into_values() {
-        found.extend(page.into_iter().map(|(id, approval)| (id, policy, approval)));
-    }
+    let mut found: Vec<_> = answers.into_values().flatten().collect();
     let more = found.len() > limit;
     found.truncate(limit);
     let mut page = Vec::with_capacity(found.len());
-    for (id, policy, approval) in found {
-        page.push(approval_view(&approvals, id, policy, &approval).await);
+    for (id, approval) in found {
+        page.push(approval_view(&approvals, id, &approval).await);
     }
     let cursor = page.last().filter(|_| more).map(|last| last.id.to_string());
     Ok(ApprovalList {
@@ -77,10 +75,10 @@ pub async fn one(approvals: Arc<Approvals>, id: DecisionId) -> Result<ApprovalVi
     let group = id.log.group;
     let only = Some(id.leaf_index);
     let request = ApprovalsRequestV1 { group, after: 0, only, tenant: None, state: None, count: 1 };
-    let (policy, found) = read_leader(&approvals.replicas, group, &request, TIMEOUT).await?;
+    let found = read_leader(&approvals.replicas, group, &request, TIMEOUT).await?;
     let (_, approval) =
         found.first().filter(|(found, _)| *found == id).ok_or_else(|| leader::approval_not_found(id))?;
-    Ok(approval_view(&approvals, id, policy, approval).await)
+    Ok(approval_view(&approvals, id, approval).await)
 }
 
 /// Records an approver's decision. Repeating the request returns the original result.
@@ -94,9 +92,9 @@ pub async fn decide(
     request.scope.check()?;
     let id = request.approval;
     check_group(&approvals, id)?;
-    check_approver(&approvals, &caller, id).await?;
+    check_approver(&approvals, &caller, id, request.approves).await?;
     let (approval, replayed) = call_leader(&approvals.replicas, id.log.group, &request, TIMEOUT).await?;
-    Ok(ApprovalView { replayed, ..approval_view(&approvals, id, approval.policy_rev, &approval).await })
+    Ok(ApprovalView { replayed, ..approval_view(&approvals, id, &approval).await })
 }
 
 /// Returns the name to record as the approver, which is the caller's own name if `typed` is empty.
@@ -112,9 +110,10 @@ pub(super) fn approver_name(caller: &Caller, typed: String) -> Result<String, Pr
 /// Checks that the caller may decide this approval. For every escalating rule that names approver
 /// groups, the caller must belong to at least one of those groups.
 ///
-/// If this node no longer stores the rules, the check passes. This is safe because such an approval
-/// is already invalid.
-async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId) -> Result<(), Problem> {
+/// An approval can outlive the bundle that created it. The rules with the same ids in the active
+/// bundles then apply, because the approval can only be used if their groups are unchanged. If a rule
+/// no longer exists, its groups are unknown, and the approval can only be denied.
+async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId, approves: bool) -> Result<(), Problem> {
     let found = approvals.reader.record(id.log.group, id.leaf_index).await?;
     let leaf = found.records.first().and_then(|(bytes, _)| LeafV1::decode(bytes).ok());
     let Some(LeafEvent::Decision(escalated)) = leaf.map(|leaf| leaf.event) else {
@@ -128,6 +127,13 @@ async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId) 
         )
         .retry_after_ms(200));
     }
+    let bundles = view.bundles_of(&escalated).or_else(|| view.active_bundles(escalated.tenant));
+    let rules: Vec<RuleText> = escalated.rules.iter().filter_map(|rule| bundles.as_ref()?.describe(*rule)).collect();
+    if approves && rules.len() < escalated.rules.len() {
+        let detail = format!("a rule that required approval {id} no longer exists; submit the action again");
+        return Err(Problem::new(Code::ApprovalExpired, detail));
+    }
+
     // Ignore the approver groups of an API key that the tenant created after the escalation.
     // Otherwise a tenant's administrator could create a key in the required group and approve the
     // pending request.
@@ -135,16 +141,12 @@ async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId) 
     // A group that the cluster's policy names belongs to the cluster, so a key that the tenant
     // created is never a member, however old it is. The group decides this, and not the recorded
     // rule, because a tenant's rule with the same groups may stand in for the cluster's rule.
-    let of_cluster = view.bundles_of(&escalated).map(|bundles| bundles.cluster);
+    let of_cluster = bundles.map(|bundles| bundles.cluster);
     let is_of_cluster = |group: &str| of_cluster.as_ref().is_some_and(|bundle| bundle.names_approver_group(group));
     let is_tenant_made = caller.minted_at != ControlRevision(0);
     let counts = |group: &str| if is_of_cluster(group) { !is_tenant_made } else { is_older };
     let is_member = |group: &Arc<str>| caller.groups.iter().any(|own| **own == **group) && counts(group);
-    match view
-        .rules_of(&escalated)
-        .iter()
-        .find(|rule| !rule.approvers.is_empty() && !rule.approvers.iter().any(is_member))
-    {
+    match rules.iter().find(|rule| !rule.approvers.is_empty() && !rule.approvers.iter().any(is_member)) {
         None => Ok(()),
         Some(rule) => Err(forbidden(format!(
             "rule `{}` requires the approver to be a member of {}; if the tenant created your API key, its groups \
@@ -220,17 +222,11 @@ fn state_of(query: &ApprovalQuery) -> Result<Option<ApprovalState>, Problem> {
 
 /// Builds the API view of an approval, with the details from those audit bodies that this node can
 /// decrypt.
-async fn approval_view(
-    approvals: &Arc<Approvals>,
-    id: DecisionId,
-    policy: ControlRevision,
-    approval: &Approval,
-) -> ApprovalView {
+async fn approval_view(approvals: &Arc<Approvals>, id: DecisionId, approval: &Approval) -> ApprovalView {
     let at = |leaf_index: u64| (leaf_index > 0).then(|| approvals.topology.now().id_of(id.log.group, leaf_index));
     let mut view = ApprovalView {
         id,
         state: approval.state.as_str().to_owned(),
-        invalidated: approval.state.is_open() && approval.policy_rev != policy,
         tenant: None,
         agent: None,
         action: None,

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use nethical_ledger::approval::{Approval, ApprovalKey};
 use nethical_ledger::outcome::ApprovalState;
 use nethical_protocol::api::EventType;
-use nethical_protocol::ids::ControlRevision;
 
 use crate::notifications::feed::{Found, Topic};
 
@@ -18,17 +17,17 @@ pub enum Status {
     Waiting,
     /// The approval expired without an answer.
     Unanswered,
-    /// The approval was answered, was invalidated by a policy change, or is no longer stored.
+    /// The approval was answered or is no longer stored.
     Ended,
 }
 
 impl Status {
-    /// Returns the status of a stored approval under the active `policy` at `now_ns`. An approval
+    /// Returns the status of a stored approval at `now_ns`. An approval
     /// counts as expired as soon as its time has passed, even if the expiry is not recorded yet.
-    pub fn of(approval: &Approval, policy: ControlRevision, now_ns: u64) -> Self {
+    pub fn of(approval: &Approval, now_ns: u64) -> Self {
         match approval.state {
             ApprovalState::Pending if approval.until_ns <= now_ns => Self::Unanswered,
-            ApprovalState::Pending if approval.policy_rev == policy => Self::Waiting,
+            ApprovalState::Pending => Self::Waiting,
             ApprovalState::Expired if approval.word_leaf == 0 => Self::Unanswered,
             _ => Self::Ended,
         }

@@ -365,8 +365,7 @@ impl Term {
         let now_ns = self.notifications.env.clock.wall_ns();
         approvals::current(events, channel.takes(EventType::ApprovalExpired, ""), |key| {
             let machine = self.replica.machine.lock();
-            let policy = machine.ledger.policy().map(|policy| policy.revision).unwrap_or_default();
-            machine.ledger.approval(key).map_or(Status::Ended, |approval| Status::of(&approval, policy, now_ns))
+            machine.ledger.approval(key).map_or(Status::Ended, |approval| Status::of(&approval, now_ns))
         })
     }
 

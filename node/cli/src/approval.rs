@@ -40,7 +40,7 @@ pub enum ApprovalCommand {
         do so, it must submit the same action again.\n\n\
         With --variable-arg, the approval also covers similar actions. \
         A similar action is covered only if it needs approval because of the same policy \
-        rules as the approved action. If the policy changes, similar actions are no longer covered.\n\n\
+        rules and dangers as the approved action.\n\n\
         With --always, Nethical stops asking about the same dangers to the same objects in this project, in all \
         sessions. This also works after the coding agent's own prompt has closed the request. To see what would be \
         covered, run `nethical approval show`.\n\n\
@@ -163,9 +163,8 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
 /// Formats the state of an approval. If the approver allowed more than a single use of the exact
 /// action, the text includes the number of remaining uses.
 fn state_of(view: &ApprovalView) -> String {
-    match (view.invalidated, &view.scope, view.uses_left) {
-        (true, ..) => format!("{} (invalidated)", view.state),
-        (false, Some(scope), Some(left)) => format!("{} ({left} of {} uses left)", view.state, scope.uses),
+    match (&view.scope, view.uses_left) {
+        (Some(scope), Some(left)) => format!("{} ({left} of {} uses left)", view.state, scope.uses),
         _ => view.state.clone(),
     }
 }
@@ -244,9 +243,6 @@ fn report(view: &ApprovalView, past: &str, format: Format) -> anyhow::Result<()>
     output::print_line(&format!("{}: {past}{before}{by}{record}", view.id))?;
     if let Some(scope) = &view.scope {
         output::remark(&format!("the approval covers {}", describe_scope(scope)));
-    }
-    if view.invalidated {
-        output::remark("the policy has changed since the approval was requested, so the action will not be allowed");
     }
     Ok(())
 }

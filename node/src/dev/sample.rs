@@ -234,7 +234,6 @@ impl Sample {
         for _ in 0..POLLS_MAX {
             tokio::time::sleep(POLL_INTERVAL).await;
             match self.call(GetApproval { decision_id }).await {
-                Some(approval) if approval.invalidated => return false,
                 Some(approval) if approval.state != "pending" => return approval.state == "approved",
                 Some(_) | None => {}
             }

@@ -212,7 +212,6 @@ fn approval(id: DecisionId, state: &str) -> ApprovalView {
     ApprovalView {
         id,
         state: state.to_owned(),
-        invalidated: false,
         tenant: Some("airline".into()),
         agent: Some("agent-1".into()),
         action: Some(Json::of(&json!({ "name": "pay", "resource": { "type": "bill", "id": "7" } }))),

@@ -106,10 +106,6 @@ pub struct ApprovalView {
     /// The approval's state: `pending`, `approved`, `denied`, `expired`, `used` or `closed`.
     #[schema(value_type = schema::ApprovalState)]
     pub state: String,
-    /// True if the policy has changed since the approval was created. In that case, it allows no
-    /// action and cannot be approved.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub invalidated: bool,
     /// The agent's tenant. Absent if this node cannot decrypt the body of the audit record.
     pub tenant: Option<String>,
     /// The agent that requested the action.

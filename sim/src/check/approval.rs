@@ -2,7 +2,7 @@
 //! ARCHITECTURE.md).
 //!
 //! If the policy escalated an action and the action was allowed, its decision must reference an
-//! approval for the same action under the same policy. That approval must have been created and
+//! approval for the same action. That approval must have been created and
 //! granted earlier in the same log, and it must be unused and unexpired. An approval can be
 //! approved or denied only once. Every such answer that the cluster acknowledged must be in the
 //! log. Identical actions must share one pending approval.
@@ -131,13 +131,13 @@ fn judge<'a>(all: &mut Approvals<'a>, recorded: Recorded<'a>) -> Option<String> 
     }
 }
 
-/// Returns `true` if the approval is pending for an identical action. The control revision must be
-/// unchanged too, because a later one may have invalidated the approval.
+/// Returns `true` if the approval is pending for an identical action. The same rules must have
+/// matched too.
 fn is_pending_for(known: &ApprovalRecord<'_>, recorded: &Recorded<'_>) -> bool {
     let opened = known.opened.decision;
     let asked = recorded.decision;
     let is_same = opened.tenant == asked.tenant && opened.request_content == asked.request_content;
-    is_same && opened.control_rev == asked.control_rev && known.word.is_none() && !known.is_expired
+    is_same && opened.rules == asked.rules && known.word.is_none() && !known.is_expired
 }
 
 /// Returns the reason why the approval cannot authorize the decision, or `None` if the approval is
@@ -155,7 +155,6 @@ fn why_invalid(known: &ApprovalRecord<'_>, recorded: &Recorded<'_>) -> Option<&'
         _ if known.is_used => Some("was already used"),
         _ if known.is_expired || recorded.leaf.now_ns >= known.until_ns => Some("had expired"),
         _ if !same || content(&known.opened) != content(recorded) => Some("is for another action"),
-        _ if opened.policy_rev != used.policy_rev => Some("was created under a different policy"),
         _ => None,
     }
 }

@@ -91,7 +91,8 @@ fn an_answer_reaches_a_retry_on_any_node() {
     assert_eq!(denied["reasons"][0]["detail"], "an approver denied this action: the invoice is paid");
 
     activate(&ASKS.replace("\"ask\"", "\"ask-again\""));
-    assert_eq!(cluster.cli(1, &["approval", "approve", &next, "--approver", "ann"]).expect("it runs").0, 1);
+    ok(&cluster, 1, &["approval", "approve", &next, "--approver", "ann"]);
+    assert_ne!(ask(3, 10), next, "another rule needs its own approval");
 }
 
 #[tokio::test]

@@ -72,13 +72,9 @@ impl Ledger {
             ControlFact::TenantErased { tenant, agents } => {
                 agents.iter().for_each(|agent| self.erase_subject(*tenant, *agent, revision));
             }
-            ControlFact::GrantRemoved => self.patterns_rev = revision,
+            ControlFact::GrantRemoved | ControlFact::TenantPolicy(_) => self.patterns_rev = revision,
             ControlFact::Channel(id) => self.deliveries.open(*id, self.next_leaf),
             ControlFact::ChannelRemoved(id) => self.deliveries.set(*id, None),
-            ControlFact::TenantPolicy(tenant) => {
-                self.patterns_rev = revision;
-                self.approvals.void_all(*tenant);
-            }
         }
     }
 

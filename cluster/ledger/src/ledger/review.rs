@@ -3,8 +3,9 @@
 //!
 //! - The ledger finds the agent's newest approval for the action by the action's digest. If it is
 //!   pending, the action shares it. If it is granted, the action uses it. If it is denied, the
-//!   action is blocked until the approval's expiry time. In every other case (used, expired, closed,
-//!   or created under another policy revision), the action creates a new approval.
+//!   action is blocked until the approval's expiry time. In every other case (used, expired or
+//!   closed), the action creates a new approval.
+//! - The digest also covers the escalating rules, so an approval survives other changes to the policy.
 //! - The approver may widen an approval to allow several uses or similar actions. The leader looks
 //!   for a widened approval that covers the action. A denial of the exact action takes precedence.
 //! - An always-allow grant has the effect of an approval, but is not used up. A denial or an
@@ -125,7 +126,6 @@ impl Ledger {
             self.approvals.newest(decide.requester(), decide.review.digest).and_then(|(key, known)| {
                 match known.state {
                     ApprovalState::Denied if now_ns < known.until_ns => Some(Review::Denied(known.word_leaf)),
-                    _ if known.policy_rev != decide.policy_rev => None,
                     ApprovalState::Pending => Some(Review::Pending(key)),
                     ApprovalState::Approved => Some(Review::Approved(key)),
                     ApprovalState::Used if probe::planted("approval-used-twice") => Some(Review::Approved(key)),
@@ -147,7 +147,7 @@ impl Ledger {
         let claim = decide.review.covered.filter(|claim| !claim.digest.is_none())?;
         let key = ApprovalKey { slot: decide.actor.slot, leaf_index: claim.approval };
         let known = self.approvals.get(&key)?;
-        let is_granted = known.state == ApprovalState::Approved && known.policy_rev == decide.policy_rev;
+        let is_granted = known.state == ApprovalState::Approved;
         (is_granted && known.agent == decide.actor && known.common.digest == claim.digest).then_some(key)
     }
 
@@ -174,7 +174,7 @@ impl Ledger {
                     session: decide.session,
                     digest: decide.review.digest,
                     kind: decide.kind,
-                    policy_rev: decide.policy_rev,
+                    grounds: decide.review.grounds,
                     at_ns,
                     until_ns,
                     state: ApprovalState::Pending,
@@ -203,10 +203,6 @@ impl Ledger {
             false if response.approver.is_none() => ApprovalState::Closed,
             false => ApprovalState::Denied,
         };
-        let is_invalidated = self.policy.is_none_or(|policy| policy.revision != known.policy_rev);
-        if response.approves && known.state.is_open() && is_invalidated {
-            return OutcomeV1::ApprovalInvalidated;
-        }
         let closes_approved = state == ApprovalState::Closed && response.closes_approved;
         if known.state == ApprovalState::Pending || (known.state == ApprovalState::Approved && closes_approved) {
             if let Err(stale) = self.use_keys(&known.agent, response.sealing.as_ref()) {

@@ -41,6 +41,16 @@ pub struct Taint {
     pub leaf_index: u64,
 }
 
+/// A file that the session has written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+struct TrackedFile {
+    /// Keyed hash of the path.
+    path: u64,
+    state: FileState,
+    /// See [`Session::script_version`].
+    script_version: u32,
+}
+
 /// The taint-tracking state of a session. It takes at most 46 KB. All lists are ordered oldest
 /// first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -61,7 +71,7 @@ pub struct Session {
     /// covers one day on which the session was active: the first covers the latest such day, and
     /// the second covers the one before. Each filter is allocated when it receives its first mark.
     older: [Vec<u64>; 2],
-    files: Vec<(u64, FileState)>,
+    files: Vec<TrackedFile>,
     /// The digests of flagged messages. Each has the digest of the action whose approval it awaits,
     /// or [`KeyedId::NONE`] if it was allowed or approved.
     messages: Vec<(u64, KeyedId)>,
@@ -196,12 +206,28 @@ impl Session {
 
     /// Returns the state of the file with this path hash, if the session has written it.
     pub fn file(&self, path: u64) -> Option<FileState> {
-        self.files.iter().find(|(known, _)| *known == path).map(|(_, state)| *state)
+        self.files.iter().find(|file| file.path == path).map(|file| file.state)
+    }
+
+    /// Returns the session's version at the latest allowed write to a script, or 0 if there was none.
+    /// An approval to run the script is bound to this number.
+    pub fn script_version(&self, path: u64) -> u32 {
+        self.files.iter().find(|file| file.path == path).map_or(0, |file| file.script_version)
+    }
+
+    /// Updates the versions of the scripts that an allowed action writes. An escalated action does
+    /// not count, because one that writes and runs a script would never match its own approval.
+    pub(crate) fn renew_scripts(&mut self, written: &[(u64, FileState)]) {
+        for file in self.files.iter_mut().filter(|file| file.state.is_script()) {
+            if written.iter().any(|(path, _)| *path == file.path) {
+                file.script_version = self.version;
+            }
+        }
     }
 
     /// Returns how many more sensitive files the session can track.
     pub fn capacity_for_files(&self) -> usize {
-        MARKS_MAX.saturating_sub(self.files.iter().filter(|(_, state)| state.is_sensitive()).count())
+        MARKS_MAX.saturating_sub(self.files.iter().filter(|file| file.state.is_sensitive()).count())
     }
 
     /// Returns the update without the marks that the session already has. As a result, most ledger
@@ -223,7 +249,9 @@ impl Session {
         marks.has_prompt &= !self.has_prompt || !marks.trusted.is_empty();
         marks.has_prose &= !self.has_prose;
         marks.tainted.retain(|mark| self.tainted.iter().all(|known| known.mark != *mark));
-        marks.files.retain(|(path, state)| self.file(*path).is_none_or(|known| rewritten(known, *state) != known));
+        marks.files.retain(|(path, state)| {
+            self.file(*path).is_none_or(|known| known.is_script() || rewritten(known, *state) != known)
+        });
         if marks.is_empty() { TaintUpdateV1::default() } else { marks }
     }
 
@@ -266,13 +294,13 @@ impl Session {
     /// files, the write is not recorded. In that case, the evaluation has already marked the action
     /// as not fully analysed, so the action requires approval.
     fn write(&mut self, path: u64, state: FileState) {
-        if let Some((_, known)) = self.files.iter_mut().find(|(known, _)| *known == path) {
-            *known = rewritten(*known, state);
+        if let Some(file) = self.files.iter_mut().find(|file| file.path == path) {
+            file.state = rewritten(file.state, state);
             return;
         }
-        self.files.push((path, rewritten(FileState::default(), state)));
+        self.files.push(TrackedFile { path, state: rewritten(FileState::default(), state), script_version: 0 });
         if self.files.len() > MARKS_MAX {
-            self.files.remove(self.files.iter().position(|(_, state)| !state.is_sensitive()).unwrap_or(MARKS_MAX));
+            self.files.remove(self.files.iter().position(|file| !file.state.is_sensitive()).unwrap_or(MARKS_MAX));
         }
     }
 }

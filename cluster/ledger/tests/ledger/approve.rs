@@ -7,7 +7,6 @@ use nethical_ledger::command::{
 use nethical_ledger::outcome::{OutcomeV1, ReasonV1};
 use nethical_protocol::control::ControlFact;
 use nethical_protocol::decision::Verdict;
-use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{
     APPROVAL_KEPT_S, APPROVALS_PENDING_PER_USER_MAX, APPROVALS_PER_GROUP_MAX, APPROVALS_PER_USER_HOUR_MAX,
 };
@@ -19,7 +18,6 @@ use crate::bench::{Bench, SECOND_NS, id};
 struct Asked {
     agent: usize,
     action: usize,
-    policy: ControlRevision,
     leaf_index: u64,
     at_ns: u64,
     until_ns: u64,
@@ -73,14 +71,13 @@ fn submit(bench: &mut Bench, asked: &mut Vec<Asked>, step: Step) {
     // Advance the ledger's clock first, so that the next audit record belongs to this command and
     // not to an expiring approval.
     bench.apply(HeaderV1::Tick);
-    let policy = decide.policy_rev;
     let leaf_index = bench.ledger.leaf_count();
     let at_ns = bench.now_ns;
     let decided = bench.decide(decide);
     let is_same = |one: &Asked| one.agent == agent && one.action == action && !one.is_forgotten(at_ns);
     let live = asked.iter().rposition(is_same).filter(|at| {
         let one = &asked[*at];
-        !one.is_over(at_ns) && !one.is_used && (one.policy == policy || one.approved == Some(false))
+        !one.is_over(at_ns) && !one.is_used
     });
     let answer = live.map(|at| asked[at].approved);
     assert_eq!(decided.verdict.is_allowed(), answer == Some(Some(true)) && !is_blocked, "{decided:?}");
@@ -97,7 +94,7 @@ fn submit(bench: &mut Bench, asked: &mut Vec<Asked>, step: Step) {
         let until_ns = at_ns + u64::from(ttl_s) * SECOND_NS;
         let approved = None;
         let is_used = false;
-        asked.push(Asked { agent, action, policy, leaf_index, at_ns, until_ns, approved, is_used });
+        asked.push(Asked { agent, action, leaf_index, at_ns, until_ns, approved, is_used });
     }
     if is_blocked {
         bench.apply(HeaderV1::LiftHold(bench.order(AGENTS[agent], Default::default(), 0)));
@@ -106,10 +103,7 @@ fn submit(bench: &mut Bench, asked: &mut Vec<Asked>, step: Step) {
 
 fn say(bench: &mut Bench, one: &mut Asked, approves: bool) {
     let outcome = bench.apply(HeaderV1::DecideApproval(bench.word(one.leaf_index, approves, "ann"))).outcome;
-    let is_open = one.approved != Some(false) && !one.is_used && !one.is_over(bench.now_ns);
-    let is_invalidated = bench.ledger.policy().is_some_and(|policy| policy.revision != one.policy);
     match one.approved {
-        _ if approves && is_open && is_invalidated => assert_eq!(outcome, OutcomeV1::ApprovalInvalidated),
         _ if one.is_forgotten(bench.now_ns) => assert_eq!(outcome, OutcomeV1::NoApproval),
         Some(first) if first == approves => assert!(matches!(outcome, OutcomeV1::Duplicate { .. }), "{outcome:?}"),
         None if !one.is_over(bench.now_ns) => {

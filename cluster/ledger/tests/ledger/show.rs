@@ -54,7 +54,6 @@ pub fn show(applied: &Applied) -> String {
         OutcomeV1::NoReservation => "no such reservation".to_owned(),
         OutcomeV1::Reviewed(outcome) => reviewed(outcome),
         OutcomeV1::NoApproval => "no such approval".to_owned(),
-        OutcomeV1::ApprovalInvalidated => "approval invalidated".to_owned(),
         OutcomeV1::SlotElsewhere => "slot elsewhere".to_owned(),
         OutcomeV1::Transferred => "transferred".to_owned(),
         OutcomeV1::KeysChanged => "keys changed".to_owned(),

@@ -225,3 +225,17 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_escalation_digest_covers_every_escalating_rule_and_its_groups() {
+    let digest = |rules: &[RuleText]| compose(rules.iter().collect()).escalated_by;
+    let ask = |id: &str, groups: &[&str]| rule(id, Verdict::Escalate, &[], groups);
+    let either = digest(&[ask("a", &["finance", "legal"])]);
+    assert_eq!(digest(&[rule("log", Verdict::Restrict, &["log-full"], &[]), ask("a", &["legal", "finance"])]), either);
+    assert_ne!(digest(&[ask("a", &["finance"])]), either);
+    assert_ne!(digest(&[ask("b", &["finance", "legal"])]), either);
+
+    // These are more rules than an audit record lists.
+    let many: Vec<RuleText> = (0..30).map(|number| ask(&number.to_string(), &[])).collect();
+    assert!((1..30).all(|count| digest(&many[..count]) != digest(&many[..=count])));
+}

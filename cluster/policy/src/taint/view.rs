@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use nethical_analysis::environment::{FileMemory, FileState};
 use nethical_analysis::found::shown;
@@ -50,19 +51,39 @@ pub struct SessionView<'s> {
     pub sources: &'s mut SourceNames,
 }
 
-struct Files(Arc<Session>, Marker);
+/// The files that a session has written, as seen by the analysis of one action.
+pub struct SessionFiles {
+    session: Arc<Session>,
+    marker: Marker,
+    newest_script_version: AtomicU32,
+}
 
-impl FileMemory for Files {
+impl SessionFiles {
+    /// Returns the highest [`Session::script_version`] among the files that were looked up so far.
+    pub fn newest_script_version(&self) -> u32 {
+        self.newest_script_version.load(Ordering::Relaxed)
+    }
+}
+
+impl FileMemory for SessionFiles {
     fn file(&self, path: &str) -> FileState {
-        self.0.file(self.1.path(path)).unwrap_or_default()
+        let path = self.marker.path(path);
+        let Some(state) = self.session.file(path) else { return FileState::default() };
+        self.newest_script_version.fetch_max(self.session.script_version(path), Ordering::Relaxed);
+        state
     }
 }
 
 impl SessionView<'_> {
     /// Returns a lookup for the files that the session has written, or `None` if the session does
     /// not track any files.
-    pub fn files(&self) -> Option<Arc<dyn FileMemory>> {
-        self.session.has_files().then(|| Arc::new(Files(self.session.clone(), self.marker)) as Arc<dyn FileMemory>)
+    pub fn files(&self) -> Option<Arc<SessionFiles>> {
+        let files = || SessionFiles {
+            session: self.session.clone(),
+            marker: self.marker,
+            newest_script_version: AtomicU32::new(0),
+        };
+        self.session.has_files().then(files).map(Arc::new)
     }
 
     /// Extends an analysis with information from the session's history. If the action has a tainted

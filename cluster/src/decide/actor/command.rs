@@ -11,9 +11,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use nethical_analysis::Analysis;
 use nethical_analysis::detect::external::ExternalScan;
 use nethical_analysis::detect::{DETECTORS_VERSION, Detectors};
-use nethical_analysis::{Analysis, Danger};
 use nethical_audit_store::body::{AnalysisFactsV1, BodyV1, PolicyFactsV1, ShadowV1};
 use nethical_ledger::command::{
     ActorKeys, ApprovalClaimV1, ApprovalInputV1, ApprovalPatternV1, BillingV1, CommandV1, CostV1, DecideV1,
@@ -27,7 +27,7 @@ use nethical_ledger::quota::band::QuotaLevel;
 use nethical_ledger::sessions::SessionKey;
 use nethical_ledger::taint::Session;
 use nethical_policy::taint::{SessionView, SourceNames, classifier_score};
-use nethical_policy::{AgentFacts, Bundle, DecidingBundles, LocalTime, RuleText, evaluate_in_session, input};
+use nethical_policy::{AgentFacts, Bundle, DecidingBundles, LocalTime, evaluate_in_session, input};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
@@ -37,7 +37,7 @@ use nethical_protocol::request::person_in;
 use nethical_protocol::slot::slot_of;
 use nethical_protocol::{buggify, probe};
 
-use crate::decide::actor::content::{action_digest, approval_digest, common_digest, loss_digest, request_key};
+use crate::decide::actor::content::{approval_digest, grounds_digest, request_key};
 use crate::decide::actor::costs::{Terms, billed};
 use crate::decide::actor::gate;
 use crate::decide::actor::grants;
@@ -173,19 +173,20 @@ impl Builder {
         let lifted = VerdictOrAllow(evaluated.lifted);
         let ttl_s = ttl(evaluated.approval_ttl_s);
         let request = request_key(tenant, action);
-        let digest = escalated_digest(tenant, action, &evaluated.analysis, &bundles, &evaluated.evaluation);
         let expected = expected_approval(log, action);
-        let requester = Requester::new(actor, subject.session, subject.user);
-        let covered = covering(leader_state, tenant, requester, action, &evaluated.evaluation);
-        let mut grant = None;
+        let mut review = ApprovalInputV1 { expected, lifted, ttl_s, ..ApprovalInputV1::default() };
         if evaluated.evaluation.verdict.0 == Verdict::Escalate {
+            let requester = Requester::new(actor, subject.session, subject.user);
+            review.grounds = grounds_digest(tenant, action, &evaluated);
+            review.digest = approval_digest(tenant, action, &[], review.grounds);
+            review.covered = covering(leader_state, tenant, requester, action, review.grounds);
             let causes =
                 bundles.causes(action, &evaluated.analysis, &evaluated.evaluation, facts, |one| seen.bands_for(one));
             let (recorded, claim) = grants::look_up(view.grants(), tenant, action, causes);
+            review.is_grantable = !recorded.targets.is_empty();
+            review.grant = claim;
             seen.grant = Some(Box::new(recorded));
-            grant = claim;
         }
-        let is_grantable = seen.grant.as_ref().is_some_and(|recorded| !recorded.targets.is_empty());
         let grounds = bundles.grounds(&evaluated.evaluation, &evaluated.analysis, action.explain);
         let decide = DecideV1 {
             request,
@@ -213,7 +214,7 @@ impl Builder {
             detector_failure: scan.and_then(|scan| leader_state.context().detector.failure_of(scan)),
             is_critical: action.is_critical,
             has_asked: false,
-            review: ApprovalInputV1 { digest, expected, covered, is_grantable, grant, lifted, ttl_s },
+            review,
             also: tool.also,
             patterns_rev,
         };
@@ -470,24 +471,6 @@ fn expected_approval(log: LogId, action: &Action) -> Option<u64> {
     Some(if named.log == log { named.leaf_index } else { 0 })
 }
 
-/// Returns the digest by which the ledger finds the approval of an escalated action. Returns
-/// [`KeyedId::NONE`] for any other verdict.
-fn escalated_digest(
-    tenant: &Tenant,
-    action: &Action,
-    analysis: &Analysis<'_>,
-    bundles: &DecidingBundles,
-    evaluation: &EvaluationV1,
-) -> KeyedId {
-    if evaluation.verdict.0 != Verdict::Escalate {
-        return KeyedId::NONE;
-    }
-    let rules: Vec<RuleText> = evaluation.rules.iter().filter_map(|rule| bundles.describe(*rule)).collect();
-    let content =
-        if analysis.found.has(Danger::LosesWork) { loss_digest(tenant, action) } else { action_digest(tenant, action) };
-    approval_digest(tenant, content, &rules)
-}
-
 /// Finds a widened approval that covers an escalated action. An approver can *widen* an approval so
 /// that it also covers similar actions. The newest matching approval is chosen.
 fn covering(
@@ -495,13 +478,10 @@ fn covering(
     tenant: &Tenant,
     requester: Requester,
     action: &Action,
-    found: &EvaluationV1,
+    grounds: KeyedId,
 ) -> Option<ApprovalClaimV1> {
-    if found.verdict.0 != Verdict::Escalate {
-        return None;
-    }
     let widened: Vec<(u64, ApprovalPatternV1)> = leader_state.machine().lock().ledger.widened(requester).collect();
-    let covers = |common: &ApprovalPatternV1| common_digest(tenant, action, &common.any, &found.rules) == common.digest;
+    let covers = |common: &ApprovalPatternV1| approval_digest(tenant, action, &common.any, grounds) == common.digest;
     let (approval, common) = widened.into_iter().find(|(_, common)| covers(common))?;
     Some(ApprovalClaimV1 { approval, digest: common.digest })
 }

@@ -3,12 +3,14 @@
 
 use std::collections::BTreeSet;
 
+use nethical_analysis::Danger;
 use nethical_analysis::git_status::GIT_STATUS;
 use nethical_ledger::command::RequestKey;
-use nethical_policy::RuleText;
+use nethical_policy::Evaluated;
 use nethical_protocol::action::Action;
 use nethical_protocol::fields::JsonFields;
 use nethical_protocol::ids::KeyedId;
+use nethical_protocol::probe;
 use nethical_protocol::request::{object, time_in};
 
 use crate::decide::actor::canonical::canonical_json;
@@ -17,7 +19,7 @@ use crate::rules::view::Tenant;
 /// Context fields that identify one attempt rather than the action. A tool never receives the
 /// context, and policy is evaluated again for every attempt, so an approval can ignore them.
 ///
-/// The state of the repository only matters to an approval to lose work. See [`loss_digest`].
+/// The state of the repository only matters to an approval to lose work. See [`grounds_digest`].
 const ATTEMPT_FIELDS: [&str; 11] = [
     "action_id",
     GIT_STATUS,
@@ -65,16 +67,6 @@ pub fn action_digest(tenant: &Tenant, action: &Action) -> KeyedId {
     digest_with(tenant, action, &args, &canonical_json(&action.context_json, &ATTEMPT_FIELDS))
 }
 
-/// Returns the digest of an action that loses work. It also covers the reported state of the
-/// repository, so that an approval does not extend to work that was done after the request.
-pub fn loss_digest(tenant: &Tenant, action: &Action) -> KeyedId {
-    let content = action_digest(tenant, action);
-    let status = JsonFields::of("context", &action.context_json).ok().and_then(|mut context| context.take(GIT_STATUS));
-    let Some(status) = status else { return content };
-    let status = canonical_json(status.get(), &[]);
-    tenant.keys.content_digest(&[GIT_STATUS.as_bytes(), content.0.as_slice(), status.as_bytes()])
-}
-
 fn has_command(args_json: &str) -> bool {
     JsonFields::of("args", args_json)
         .is_ok_and(|args| args.left().iter().any(|(name, _)| name == "command" || name == "cmd"))
@@ -113,28 +105,27 @@ fn digest_with(tenant: &Tenant, action: &Action, args_json: &str, context_json: 
     tenant.keys.content_digest(&parts)
 }
 
-/// Returns the digest that an approval is bound to. It covers the action's `content` digest from
-/// [`action_digest`], and the approver groups that the matching `rules` require.
+/// Returns a digest of the grounds for an escalation, which can change while the action stays the same:
 ///
-/// The groups are included because the rules that match an action can change with the time and the
-/// session. For example, suppose that any operator may approve an action at noon, but a rule with
-/// `@approvers("finance")` also matches in the evening. An approval from noon must not allow the
-/// action in the evening.
-pub fn approval_digest(tenant: &Tenant, content: KeyedId, rules: &[RuleText]) -> KeyedId {
-    let mut lists = BTreeSet::new();
-    for rule in rules.iter().filter(|rule| !rule.approvers.is_empty()) {
-        let mut groups = rule.approvers.clone();
-        groups.sort_unstable();
-        // The joined string is unambiguous, because group names in a rule cannot contain commas.
-        lists.insert(groups.join(","));
-    }
-    if lists.is_empty() {
-        return content;
-    }
+/// - the escalating rules and their approver groups;
+/// - the dangers that the analysis found, and the versions of the scripts that it read;
+/// - the state of the repository, if the action loses work.
+pub fn grounds_digest(tenant: &Tenant, action: &Action, evaluated: &Evaluated<'_>) -> KeyedId {
+    let found = &evaluated.analysis.found;
+    let dangers: BTreeSet<u8> = found.findings.iter().map(|finding| finding.danger as u8).collect();
+    let repository = if found.has(Danger::LosesWork) { repository_state(action) } else { String::new() };
+    tenant.keys.content_digest(&[
+        &evaluated.escalated_by,
+        &Vec::from_iter(dangers),
+        &evaluated.scripts_version.to_le_bytes(),
+        repository.as_bytes(),
+    ])
+}
 
-    let mut parts: Vec<&[u8]> = vec![b"approvers".as_slice(), content.0.as_slice()];
-    parts.extend(lists.iter().map(|list: &String| list.as_bytes()));
-    tenant.keys.content_digest(&parts)
+/// Returns the reported Git status as canonical JSON, or an empty string if there is none.
+fn repository_state(action: &Action) -> String {
+    let status = JsonFields::of("context", &action.context_json).ok().and_then(|mut context| context.take(GIT_STATUS));
+    status.map(|status| canonical_json(status.get(), &[])).unwrap_or_default()
 }
 
 /// Returns the keyed id of an argument name.
@@ -142,18 +133,20 @@ pub fn argument_id(tenant: &Tenant, name: &str) -> KeyedId {
     tenant.keys.keyed_id("argument", name)
 }
 
-/// Returns a keyed digest for a *widened* approval, which covers similar actions as well as the
-/// original one. All actions that the approval covers have the same digest.
+/// Returns the digest that an approval is bound to. It covers the action with its user and session
+/// ([`action_digest`]), and the `grounds` for its escalation ([`grounds_digest`]).
 ///
-/// `any` lists the ids of the arguments that may have any value. Everything else is included in the
-/// digest, as in [`action_digest`].
-///
-/// `rules` are the policy rules that required the approval. They are part of the digest, so the
-/// approval does not cover an action that a different set of rules escalates.
-pub fn common_digest(tenant: &Tenant, action: &Action, any: &[KeyedId], rules: &[[u8; 8]]) -> KeyedId {
-    let common = Action { args_json: others(tenant, &action.args_json, any), ..action.clone() };
-    let digest = action_digest(tenant, &common);
-    tenant.keys.content_digest(&[&digest.0, &rules.concat()])
+/// `any` lists the ids of the arguments that may have any value. It is empty unless the approver has
+/// *widened* the approval to similar actions.
+pub fn approval_digest(tenant: &Tenant, action: &Action, any: &[KeyedId], grounds: KeyedId) -> KeyedId {
+    let mut covered = action.clone();
+    if !any.is_empty() {
+        covered.args_json = others(tenant, &action.args_json, any);
+    }
+    if probe::planted("approval-ignores-user") {
+        covered.user.clear();
+    }
+    tenant.keys.content_digest(&[&action_digest(tenant, &covered).0, &grounds.0])
 }
 
 /// Returns the arguments that are not listed in `any`, as a JSON object.
@@ -164,10 +157,11 @@ fn others(tenant: &Tenant, args_json: &str, any: &[KeyedId]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use nethical_analysis::detect::Detectors;
     use nethical_audit::keys::TenantKeys;
+    use nethical_policy::{AgentFacts, Bundle, evaluate_action};
     use nethical_protocol::action::{ActionKind, Cost};
     use nethical_protocol::control::TenantSpec;
-    use nethical_protocol::decision::Verdict;
 
     use super::*;
 
@@ -250,7 +244,12 @@ mod tests {
     #[test]
     fn an_approval_to_lose_work_is_bound_to_the_state_of_the_repository() {
         let tenant = Tenant { spec: TenantSpec::named("t"), keys: TenantKeys::new(&[7; 32]), id: KeyedId([1; 16]) };
-        let digest = |context: &str| loss_digest(&tenant, &Action { context_json: context.into(), ..commit("{}") });
+        let bundle = Bundle::parse(r#"@id("all") permit (principal, action, resource);"#).expect("a bundle");
+        let reset = Action { name: "Bash".into(), ..commit(r#"{"command":"git reset --hard"}"#) };
+        let evaluated = evaluate_action(&Detectors::new(), &bundle, &reset, AgentFacts::default(), &[]);
+        let digest = |context: &str| {
+            grounds_digest(&tenant, &Action { context_json: context.into(), ..reset.clone() }, &evaluated)
+        };
         let approved = digest(r#"{"git_status":{"changed":["a"],"fingerprint":"1"}}"#);
         assert_eq!(digest(r#"{"time":2,"git_status":{"fingerprint":"1", "changed":["a"]}}"#), approved);
         assert_ne!(digest(r#"{"git_status":{"changed":["a"],"fingerprint":"2"}}"#), approved);
@@ -267,7 +266,7 @@ mod tests {
     fn a_widened_approval_lets_only_the_named_arguments_vary() {
         let tenant = Tenant { spec: TenantSpec::named("t"), keys: TenantKeys::new(&[7; 32]), id: KeyedId([1; 16]) };
         let message = [argument_id(&tenant, "message"), KeyedId::NONE];
-        let digest = |action: &Action, any: &[KeyedId]| common_digest(&tenant, action, any, &[[1; 8]]);
+        let digest = |action: &Action, any: &[KeyedId]| approval_digest(&tenant, action, any, KeyedId([1; 16]));
         let first = commit(r#"{"message":"one","branch":"main"}"#);
         let narrow = digest(&first, &message);
         for args in [r#"{"message":"two","branch":"main"}"#, r#"{"branch":"main"}"#, r#"{"branch":"main","message":5}"#]
@@ -282,27 +281,6 @@ mod tests {
         {
             assert_ne!(digest(&other, &message), narrow);
         }
-        assert_ne!(common_digest(&tenant, &first, &message, &[[1; 8], [2; 8]]), narrow, "a second rule escalates too");
-    }
-
-    #[test]
-    fn an_approval_is_bound_to_the_required_approver_groups() {
-        let tenant = Tenant { spec: TenantSpec::named("t"), keys: TenantKeys::new(&[7; 32]), id: KeyedId([1; 16]) };
-        let content = KeyedId([2; 16]);
-        let rule = |groups: &[&str]| RuleText {
-            id: "ask".into(),
-            reason: "".into(),
-            obligations: Vec::new(),
-            verdict: Verdict::Escalate,
-            approval_ttl_s: 0,
-            approvers: groups.iter().map(|group| (*group).into()).collect(),
-        };
-        let digest = |rules: &[RuleText]| approval_digest(&tenant, content, rules);
-
-        assert_eq!(digest(&[rule(&[])]), content);
-        assert_ne!(digest(&[rule(&[]), rule(&["finance"])]), content);
-        let either = digest(&[rule(&["finance", "legal"])]);
-        assert_eq!(digest(&[rule(&["legal", "finance"]), rule(&[])]), either);
-        assert_ne!(digest(&[rule(&["finance"]), rule(&["legal"])]), either);
+        assert_ne!(approval_digest(&tenant, &first, &message, KeyedId([2; 16])), narrow, "the grounds differ");
     }
 }

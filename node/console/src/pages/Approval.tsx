@@ -85,12 +85,6 @@ function Review({ approval, action }: { approval: View; action: Action | undefin
         ]}
       </Facts>
       {approval.summary && <ActionSummary summary={approval.summary} />}
-      {approval.invalidated && (
-        <Notice tone="warn">
-          The policy changed after this request was made, so it can no longer be approved or used. The agent must submit
-          the action again.
-        </Notice>
-      )}
       {!isPending && (
         <Notice tone={isLate ? "warn" : isOwnApproval ? "good" : "plain"}>
           {isLate && <strong>Your answer was not recorded, because this request was already answered. </strong>}
@@ -122,7 +116,7 @@ function Review({ approval, action }: { approval: View; action: Action | undefin
             <button type="submit" name="answer" value="deny">
               Reject
             </button>
-            <button type="submit" name="answer" value="approve" className="primary" disabled={approval.invalidated}>
+            <button type="submit" name="answer" value="approve" className="primary">
               Approve
             </button>
           </div>

@@ -1,7 +1,6 @@
 // The list of approval requests, with a tab for each state, and the list of always-allow grants.
 import type { Schemas } from "../api/client";
 import { type Action, useApprovals } from "../api/reads";
-import { Badge } from "../components/Badge";
 import { ActionCell, AgentLink, withoutPrefix } from "../components/Entries";
 import { GrantsCard } from "../components/Grants";
 import { Card, Page, Tabs } from "../components/Layout";
@@ -73,8 +72,7 @@ export function Approvals() {
                   isPending && {
                     title: "Expires",
                     kind: "tight",
-                    cell: (approval) =>
-                      approval.invalidated ? <Badge>invalidated</Badge> : <Relative at={approval.expires_at_ns} />,
+                    cell: (approval) => <Relative at={approval.expires_at_ns} />,
                   },
                   !isPending && {
                     title: "Requested",
