@@ -228,8 +228,8 @@ pub const APPROVALS_PER_GROUP_MAX: usize = 65_536;
 pub const APPROVALS_PER_AGENT_MAX: usize = 24_576;
 /// Default lifetime of an approval.
 pub const APPROVAL_TTL_S_DEFAULT: u64 = 3_600;
-/// Maximum lifetime of an approval.
-pub const APPROVAL_TTL_S_MAX: u64 = 86_400;
+/// Maximum lifetime of an approval (30 days).
+pub const APPROVAL_TTL_S_MAX: u64 = 30 * 86_400;
 /// How long a partition stores an approval after it has finished, so that a late approver can be
 /// told what happened to it.
 pub const APPROVAL_KEPT_S: u64 = 3_600;
@@ -435,6 +435,8 @@ const _: () = {
     // they must be kept for at least an hour.
     assert!(APPROVAL_KEPT_S >= 3_600 && APPROVAL_TTL_S_DEFAULT <= APPROVAL_TTL_S_MAX);
     assert!(APPROVALS_PENDING_PER_USER_MAX <= APPROVALS_PER_USER_HOUR_MAX);
+    // A session must not expire while one of its actions waits for an approval.
+    assert!(APPROVAL_TTL_S_MAX <= SESSION_IDLE_S);
     assert!(BODY_BYTES_DEFAULT <= BODY_BYTES_MAX);
     assert!(BODY_BYTES_MAX < FRAME_BYTES_MAX);
     assert!(ACTION_BYTES_MAX * 2 < BODY_BYTES_DEFAULT && BODY_BYTES_MAX < BODIES_BYTES_MAX);

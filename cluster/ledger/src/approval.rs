@@ -207,6 +207,13 @@ impl Approvals {
         }
     }
 
+    /// Sets the expiry time of an approval.
+    pub(crate) fn set_expiry(&mut self, key: &ApprovalKey, until_ns: u64) {
+        if let Some(known) = self.known.get_mut(key) {
+            known.until_ns = until_ns;
+        }
+    }
+
     /// Consumes one use of an approval. The approval stays in the approved state until its last
     /// use.
     pub fn consume(&mut self, key: &ApprovalKey, leaf_index: u64) {

@@ -57,7 +57,7 @@ pub enum ApprovalCommand {
             value_parser = clap::value_parser!(u32).range(1..=i64::from(APPROVAL_USES_MAX)))]
         uses: u32,
         /// Time from now until the approval expires, such as 1h. If omitted, the approval request's
-        /// original expiry time applies. The maximum is 1d. With --always, this is the lifetime of
+        /// original expiry time applies. The maximum is 30d. With --always, this is the lifetime of
         /// the grant: 30d by default, and at most 90d.
         #[arg(long, value_parser = when::seconds_within(1, GRANT_TTL_S_MAX))]
         ttl: Option<u64>,

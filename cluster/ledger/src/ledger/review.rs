@@ -23,7 +23,7 @@
 
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::KeyedId;
-use nethical_protocol::limits::APPROVAL_TTL_S_MAX;
+use nethical_protocol::limits::{APPROVAL_KEPT_S, APPROVAL_TTL_S_MAX};
 use nethical_protocol::{probe, sometimes};
 
 use super::expire::Timer;
@@ -189,6 +189,7 @@ impl Ledger {
             Review::Approved(key) if verdict.is_allowed() => {
                 sometimes!(true, "an approval was used");
                 self.approvals.consume(&key, leaf_index);
+                self.shorten_if_finished(key);
             }
             _ => {}
         }
@@ -217,6 +218,7 @@ impl Ledger {
                 self.count_denial(&known);
             }
             let Some(now) = self.approvals.transition(&key, state, leaf_index) else { return OutcomeV1::NoApproval };
+            self.shorten_if_finished(key);
             return OutcomeV1::Reviewed(reviewed(&key, &now, response.approver));
         }
         // The first answer is not stored, but the state reveals it. `Denied` is a final state, so
@@ -226,6 +228,18 @@ impl Ledger {
         let leaf_index = if known.word_leaf != 0 { known.word_leaf } else { known.end_leaf };
         let group = None;
         if same { OutcomeV1::Duplicate { leaf_index, group } } else { OutcomeV1::Conflict { leaf_index, group } }
+    }
+
+    /// Shortens the lifetime of a used or closed approval, which could otherwise occupy the table for
+    /// weeks. A denial keeps its lifetime, because it blocks the action until then.
+    fn shorten_if_finished(&mut self, key: ApprovalKey) {
+        let Some(known) = self.approval(&key) else { return };
+        let until_ns = self.now_ns.saturating_add(APPROVAL_KEPT_S * SECOND_NS);
+        if matches!(known.state, ApprovalState::Used | ApprovalState::Closed) && until_ns < known.until_ns {
+            self.approvals.set_expiry(&key, until_ns);
+            self.disarm(known.until_ns, Timer::Approval(key));
+            self.arm(until_ns, Timer::Approval(key));
+        }
     }
 
     /// Adds a denied action to the agent's risk profile, as if policy had blocked it.

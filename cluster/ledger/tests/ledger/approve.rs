@@ -52,7 +52,14 @@ type Step = (u64, u8, usize, usize, usize, u32);
 
 fn any_step() -> impl Strategy<Value = Step> {
     let wait_ns = prop_oneof![8 => Just(0), 6 => 0..3 * SECOND_NS, 2 => 0..4_000 * SECOND_NS];
-    (wait_ns, 0..100u8, 0..AGENTS.len(), 0..ACTIONS.len(), any::<usize>(), prop_oneof![1..10u32, 1..4_000u32])
+    (
+        wait_ns,
+        0..100u8,
+        0..AGENTS.len(),
+        0..ACTIONS.len(),
+        any::<usize>(),
+        prop_oneof![1..10u32, 1..4_000u32, Just(2_000_000)],
+    )
 }
 
 /// Submits an action, and compares the result with the model.
@@ -89,6 +96,7 @@ fn submit(bench: &mut Bench, asked: &mut Vec<Asked>, step: Step) {
     assert_eq!(opened, live.is_none() && !is_blocked && has_capacity(asked, agent, at_ns), "{decided:?}");
     if let Some(at) = live.filter(|_| decided.verdict.is_allowed()) {
         asked[at].is_used = true;
+        asked[at].until_ns = asked[at].until_ns.min(at_ns + APPROVAL_KEPT_S * SECOND_NS);
     }
     if opened {
         let until_ns = at_ns + u64::from(ttl_s) * SECOND_NS;
