@@ -58,6 +58,7 @@ pub async fn create(
         return Err(refuse("the audit record contains no readable action"));
     };
     let scope = review::grantable(&approvals, body).map_err(|why| refuse(&why))?;
+    review::check_not_own(&approvals, &approver, id).await?;
     let tenant = action.tenant.clone();
     let targets = seen.grant.as_ref().map(|recorded| recorded.targets.clone()).unwrap_or_default();
     let encrypted = grant_reason::encrypt(&approvals, id, &reason).await?;

@@ -23,6 +23,7 @@ use nethical_protocol::time::rfc3339;
 
 use crate::approvals::Approvals;
 use crate::approvals::messages::{ApprovalsRequestV1, ApprovalsResponseV1, ResolveApprovalRequestV1, ReviewResponseV1};
+use crate::approvals::review::check_not_own;
 use crate::audit::reader::details::id_of;
 use crate::audit::reader::entry::{recorded, stored};
 use crate::audit::reader::subject_keys::{is_erased, person_of};
@@ -59,6 +60,9 @@ async fn resolve_as_leader(
         true => reach_of(approvals, &tenant, &escalated, approval()?.grounds, request).await?,
         false => ApprovalScopeV1::default(),
     };
+    if request.approves {
+        check_not_own(approvals, &request.approver, request.approval).await?;
+    }
     let record = stored(&approvals.reader, request.approval).await?;
     let person = person_of(&record.stored);
     // After an erasure, the answer is encrypted with a new key. Its reason could then make the

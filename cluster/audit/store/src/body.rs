@@ -103,6 +103,9 @@ pub struct PolicyFactsV1 {
     pub risk: u16,
     /// A counter that increases whenever the agent's state changes.
     pub epoch: u64,
+    /// Keyed id of the user of an escalated action, who may not approve it. The stored name cannot be
+    /// compared, because it may be redacted.
+    pub requested_for: KeyedId,
     /// The time in the tenant's time zone.
     pub time: LocalTime,
     /// The quota level of each limit, by limit id. The level indicates how much of the limit was
@@ -375,6 +378,7 @@ mod tests {
         let time = LocalTime { seconds: 3_600 };
         let grant = GrantFactsV1 { targets: vec![KeyedId([5; 16])], refusal: String::new(), covered_by: vec![6] };
         let seen = PolicyFactsV1 {
+            requested_for: KeyedId::NONE,
             status,
             tier,
             risk: 600,

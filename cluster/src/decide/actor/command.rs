@@ -185,6 +185,7 @@ impl Builder {
             let (recorded, claim) = grants::look_up(view.grants(), tenant, action, causes);
             review.is_grantable = !recorded.targets.is_empty();
             review.grant = claim;
+            seen.requested_for = tenant.requester_id(&action.user);
             seen.grant = Some(Box::new(recorded));
         }
         let grounds = bundles.grounds(&evaluated.evaluation, &evaluated.analysis, action.explain);

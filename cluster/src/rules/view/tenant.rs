@@ -30,6 +30,12 @@ pub struct Tenant {
 }
 
 impl Tenant {
+    /// Returns the keyed id by which a user is compared with an approver. It ignores case, because
+    /// applications and identity providers may spell one email address differently.
+    pub fn requester_id(&self, name: &str) -> KeyedId {
+        self.keys.keyed_id("requester", name.to_lowercase())
+    }
+
     /// Returns the keyed hash function for the tenant's taint marks and placeholder tags.
     pub fn marker(&self) -> Marker {
         Marker::new(self.keys.keyed_id("marks", "key"))
