@@ -45,8 +45,7 @@ word_enum! {
 pub struct Cost {
     /// Name of the unit, such as `requests`, `tokens.input` or `usd_micros`.
     pub unit: String,
-    /// Number of units. Every action costs at least 1 in the unit `requests`, even if it specifies
-    /// 0.
+    /// Number of units. A cost in the unit `requests` is at least 1.
     pub amount: u64,
     /// Number of seconds for which the amount stays reserved unless the client reports the outcome
     /// first. If 0, the amount is charged immediately.
@@ -111,7 +110,7 @@ pub struct Action {
     /// The context, as one JSON object.
     pub context_json: String,
     /// The action's costs, in addition to the cost of 1 in the unit `requests` that every action
-    /// has.
+    /// except an observation has.
     pub cost: Vec<Cost>,
     /// Whether the response must list the risk factors and matching rules.
     pub explain: bool,

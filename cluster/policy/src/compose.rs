@@ -53,10 +53,10 @@ enum Requirement<'a> {
     Approvers(BTreeSet<&'a str>),
 }
 
-/// Builds the result from all matching rules. If a bundle has no matching permit, `matched` must
+/// Builds the result from all matching rules. If a bundle lacks a required permit, `matched` must
 /// include its default deny rule. [`PolicyResult::matches`] is left empty.
 pub(super) fn compose(mut matched: Vec<&RuleText>) -> PolicyResult {
-    let mut verdict = matched.iter().map(|rule| rule.verdict).max().unwrap_or(Verdict::Block);
+    let mut verdict = matched.iter().map(|rule| rule.verdict).max().unwrap_or(Verdict::Allow);
     if verdict < Verdict::Block && !requirements_fit(&matched) {
         matched.push(&*TOO_MANY_REQUIREMENTS);
         verdict = Verdict::Block;

@@ -221,6 +221,8 @@ pub struct Bundle {
     /// For each rule, the attributes that it reads.
     reads_by_rule: Vec<FactSet>,
     default_deny: RuleText,
+    /// Whether the bundle has permits, none of which applies to model calls.
+    exempts_model_calls: bool,
     built_in: [(Danger, RuleText); BUILT_IN.len()],
     by_hash: BTreeMap<[u8; 8], usize>,
     slices: Slices,
@@ -268,6 +270,7 @@ impl Bundle {
         let mut reads_by_rule = Vec::new();
         let mut rules = Vec::new();
         let mut forbids = Vec::new();
+        let mut has_permit_for_models = false;
         let mut thresholds = Thresholds::new();
         let mut slices = Slices::default();
         let names = read::read(text, checks, |statement| {
@@ -277,6 +280,8 @@ impl Bundle {
                     *reads = reads.or(statement.reads);
                 }
             }
+            has_permit_for_models |=
+                statement.policy.effect() == Effect::Permit && slice::applies(&constraint, ActionKind::ModelCall);
             reads_by_rule.push(statement.reads);
             rules.push(statement.rule);
             forbids.push(statement.policy.effect() == Effect::Forbid);
@@ -289,6 +294,7 @@ impl Bundle {
             digest: digest_of(text),
             by_hash: rules.iter().enumerate().map(|(number, rule)| (rule.hash(), number)).collect(),
             rules,
+            exempts_model_calls: forbids.contains(&false) && !has_permit_for_models,
             forbids,
             reads: reads_by_rule.iter().copied().fold(FactSet::NOTHING, FactSet::or),
             reads_by_rule,
@@ -465,6 +471,18 @@ impl Bundle {
         self.rules.len()
     }
 
+    /// Returns `true` if an action of this kind is blocked unless a permit matches it.
+    ///
+    /// An allowlist of tools must leave the agent able to call its model and to read the tools'
+    /// results. It still blocks the other kinds, such as running code, which could bypass the list.
+    fn needs_permit(&self, kind: ActionKind) -> bool {
+        match kind {
+            ActionKind::Observation => false,
+            ActionKind::ModelCall => !self.exempts_model_calls,
+            _ => true,
+        }
+    }
+
     fn compute(&self, facts: &Facts<'_>, reads: FactSet, slices: &mut dyn Iterator<Item = &Slice>) -> PolicyResult {
         let (request, entities) = self.vocabulary.request(facts, &self.names, reads);
         let mut numbers = Vec::new();
@@ -480,7 +498,7 @@ impl Bundle {
                 numbers.push(self.rules.len() + offset);
             }
         }
-        if !is_permitted {
+        if !is_permitted && self.needs_permit(facts.kind) {
             let default_deny = self.rules.len() + self.built_in.len();
             numbers.push(default_deny);
         }

@@ -6,7 +6,7 @@
 //! - If no permit in the cluster's bundle matches, the action is blocked regardless of what the
 //!   tenant permits.
 //! - A tenant's bundle that contains a `permit` acts as an allowlist, so it blocks every action
-//!   that it does not permit.
+//!   that needs a permit and has none.
 //! - A tenant's bundle without any `permit` only adds its forbids.
 //!
 //! The ids of a tenant's rules are prefixed with [`TENANT_PREFIX`]. Decision reasons and audit

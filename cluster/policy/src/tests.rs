@@ -544,3 +544,23 @@ fn a_forbid_matches_if_a_set_has_too_many_members() {
     assert_eq!(verdict(16_384), Verdict::Allow);
     assert_eq!(verdict(16_385), Verdict::Block);
 }
+
+#[test]
+fn an_allowlist_of_tools_allows_results_and_model_calls_but_nothing_else() {
+    let allowed = |text: &str| -> Vec<ActionKind> {
+        let bundle = bundle(text);
+        let is_allowed = |kind: &ActionKind| {
+            let action = action(*kind, "other", "{}");
+            let analysis = Analysis::of(&action);
+            bundle
+                .evaluate(&crate::input(&action, &analysis, &Default::default(), AgentFacts::default(), &[]))
+                .verdict
+                .is_allowed()
+        };
+        ActionKind::ALL.into_iter().filter(is_allowed).collect()
+    };
+    let tools = r#"@id("tools") permit (principal, action == Action::"tool_call", resource == Tool::"refund");"#;
+    let models = r#"@id("models") permit (principal, action == Action::"model_call", resource == Tool::"small");"#;
+    assert_eq!(allowed(tools), [ActionKind::ModelCall, ActionKind::Observation]);
+    assert_eq!(allowed(&format!("{tools}\n{models}")), [ActionKind::Observation]);
+}

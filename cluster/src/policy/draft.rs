@@ -130,7 +130,8 @@ impl Trial<'_> {
     }
 
     fn blocks_everything(&self, tenant: Option<&str>) -> bool {
-        ActionKind::ALL.into_iter().all(|kind| {
+        // Observations need no permit, and an agent can do nothing with them alone.
+        ActionKind::ALL.into_iter().filter(|kind| *kind != ActionKind::Observation).all(|kind| {
             let tenant = tenant.map(str::to_owned);
             let agent = "agent".to_owned();
             let name = "search".to_owned();

@@ -275,8 +275,8 @@ impl Builder {
     }
 
     /// Returns the action's costs, the lifetime of its reservation in seconds, and its billing
-    /// settings. The costs are sorted and have one item per unit. They always include at least one
-    /// `requests` unit, regardless of the costs that the action declares.
+    /// settings. The costs are sorted and have one item per unit. They include at least one `requests`
+    /// unit, except for an observation: the result of a call is not a second call.
     fn costs(
         &mut self,
         view: &ControlView,
@@ -285,7 +285,10 @@ impl Builder {
         terms: Terms,
     ) -> Result<(Vec<CostV1>, u32, BillingV1), Problem> {
         let (costs, billing) = billed(view, tenant, action, terms)?;
-        let mut by_unit = BTreeMap::from([(self.id(tenant, "unit", "requests"), (1u64, false))]);
+        let mut by_unit = BTreeMap::new();
+        if action.kind != ActionKind::Observation {
+            by_unit.insert(self.id(tenant, "unit", "requests"), (1u64, false));
+        }
         for cost in costs.iter() {
             let unit = self.id(tenant, "unit", &cost.unit);
             let ((before, was_reserved), least) = match cost.unit.as_str() {

@@ -47,7 +47,7 @@ export function InForce({ active, onEdit }: { active: Active; onEdit: () => void
           <p className="muted">
             Each action is evaluated against both the cluster policy and the tenant policy, and the stricter verdict
             applies. A tenant can therefore tighten the rules but not loosen them. A tenant policy does not need a{" "}
-            <code>permit</code> rule. If it has one, it blocks every action that it does not permit.{" "}
+            <code>permit</code> rule. If it has one, it is an allowlist, but tool results need no permit.{" "}
             {!own && <Link href="/policy">View the cluster policy.</Link>}
           </p>
         )}
