@@ -102,7 +102,7 @@ pub(super) struct Facts<'a> {
     pub matches: Vec<bool>,
     /// Tools for which `context.recipients_from` and `context.called` are true.
     pub answers: &'a QueriedTools,
-    /// The values of the attributes that the bundle reads by name, grouped by root: `args`, `user`
+    /// The values of the attributes that the bundle reads by name, grouped by root: `args`, `user`, `facts`
     /// or `resource`.
     pub given: Vec<(&'static str, Fact)>,
 }
@@ -240,9 +240,11 @@ fn given(input: &PolicyInput<'_>, named: &Names) -> Vec<(&'static str, Fact)> {
     }
     let user = named.given.under("user");
     let resource = named.given.under("resource");
-    if user.is_some() || resource.is_some() {
+    let facts = named.given.under("facts");
+    if facts.is_some() || user.is_some() || resource.is_some() {
         let around = RequestProperties::verified(input);
         given.extend(user.map(|named| ("user", named.read(Some(&around.user)))));
+        given.extend(facts.map(|named| ("facts", named.read(Some(&around.facts)))));
         given.extend(resource.map(|named| ("resource", named.read(Some(&around.resource)))));
     }
     given

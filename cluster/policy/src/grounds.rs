@@ -4,18 +4,52 @@
 //! A rule's `@reason` cannot provide this detail, because it is the same for every action and does
 //! not name the affected object.
 
+use std::collections::BTreeSet;
+
 use nethical_analysis::detect::{DANGEROUS, SECRETS};
 use nethical_analysis::found::shown;
 use nethical_analysis::{Analysis, Danger, Effects, Finding};
 use nethical_ledger::command::EvaluationV1;
 
-use super::Bundle;
+use super::facts::given::{Fact, RequestProperties};
 use super::reads::FactSet;
+use super::{Bundle, PolicyInput};
 
 /// Maximum number of descriptions that are returned for one action.
 const DANGER_REASONS_MAX: usize = 4;
 
 impl Bundle {
+    /// Explains which business facts are missing or malformed, among those that `rules` read. If no
+    /// permit matched, the facts of all permits are checked. Returns `None` if there is no such fact.
+    pub fn fact_errors(&self, input: &PolicyInput<'_>, rules: &[[u8; 8]]) -> Option<String> {
+        let shapes = self.names.given.under("facts")?;
+        let mut numbers: Vec<usize> = rules.iter().filter_map(|rule| self.by_hash.get(rule)).copied().collect();
+        if rules.contains(&self.default_deny.hash()) {
+            numbers.extend((0..self.rules.len()).filter(|number| !self.forbids[*number]));
+        }
+        let names: BTreeSet<&String> = numbers.into_iter().flat_map(|number| &self.facts_by_rule[number]).collect();
+
+        let given = RequestProperties::verified(input).facts;
+        let mut errors = Vec::new();
+        match shapes.read(Some(&given)) {
+            Fact::Record(facts) => {
+                for ((name, shape), fact) in
+                    shapes.attributes().zip(&facts).filter(|((name, _), _)| names.contains(name))
+                {
+                    errors.extend(shape.errors(&format!("context.facts.{name}"), fact));
+                }
+            }
+            other => errors = shapes.errors("context.facts", &other),
+        }
+        errors.truncate(DANGER_REASONS_MAX);
+        let remedy = if input.is_self_reported {
+            "facts count only from an API key with the gateway role"
+        } else {
+            "the application must supply these facts, for example through the SDK's scope"
+        };
+        (!errors.is_empty()).then(|| format!("{}; {remedy}", errors.join(", ")))
+    }
+
     /// Describes the findings that are read by the rules in `evaluation`, most severe first. If
     /// `wants_all` is set, the action's other dangers are described too.
     pub fn grounds(&self, evaluation: &EvaluationV1, analysis: &Analysis<'_>, wants_all: bool) -> Vec<String> {

@@ -151,7 +151,7 @@ pub struct PolicyInput<'a> {
     pub analysis: &'a Analysis<'a>,
     /// The request's context as JSON. It identifies the user on whose behalf the agent acts.
     pub context_json: &'a str,
-    /// Whether the context is unverified. Policies then see no user and no resource properties.
+    /// Whether the context is unverified. Policies then see no user, facts or resource properties.
     pub is_self_reported: bool,
     /// The time of the action in the tenant's time zone.
     pub time: LocalTime,
@@ -220,6 +220,8 @@ pub struct Bundle {
     forbids: Vec<bool>,
     /// For each rule, the attributes that it reads.
     reads_by_rule: Vec<FactSet>,
+    /// For each rule, the names that it reads in `context.facts`.
+    facts_by_rule: Vec<BTreeSet<String>>,
     default_deny: RuleText,
     /// Whether the bundle has permits, none of which applies to model calls.
     exempts_model_calls: bool,
@@ -268,6 +270,7 @@ impl Bundle {
             BUILT_IN.iter().map(|(danger, ..)| FactSet::danger(*danger)).fold(FactSet::NOTHING, FactSet::or);
         let mut reads_by_kind = [built_in_reads; ActionKind::ALL.len()];
         let mut reads_by_rule = Vec::new();
+        let mut facts_by_rule = Vec::new();
         let mut rules = Vec::new();
         let mut forbids = Vec::new();
         let mut has_permit_for_models = false;
@@ -283,6 +286,9 @@ impl Bundle {
             has_permit_for_models |=
                 statement.policy.effect() == Effect::Permit && slice::applies(&constraint, ActionKind::ModelCall);
             reads_by_rule.push(statement.reads);
+            let mut facts = BTreeSet::new();
+            reads::names_in("facts", &statement.json, &mut facts);
+            facts_by_rule.push(facts);
             rules.push(statement.rule);
             forbids.push(statement.policy.effect() == Effect::Forbid);
             thresholds.add(&statement.json);
@@ -298,6 +304,7 @@ impl Bundle {
             forbids,
             reads: reads_by_rule.iter().copied().fold(FactSet::NOTHING, FactSet::or),
             reads_by_rule,
+            facts_by_rule,
             default_deny: RuleText::default_deny(),
             built_in: RuleText::built_in(),
             slices,

@@ -257,7 +257,7 @@ fn is_named(path: &[&str]) -> bool {
 /// such as `args.to`, `user.team` or `resource.owner`.
 pub(super) fn is_given(path: &[&str]) -> bool {
     match path {
-        ["args" | "user", _, ..] => true,
+        ["args" | "user" | "facts", _, ..] => true,
         ["resource", name, ..] => !matches!(*name, "type" | "id"),
         _ => false,
     }

@@ -6,7 +6,8 @@
 //!
 //! If an action has no value for an attribute, the result depends on the bundle. If any policy
 //! tests the attribute with `has`, the attribute is absent. Otherwise, it gets an empty value:
-//! `""`, `0`, `false` or `[]`.
+//! `""`, `0`, `false` or `[]`. A business fact (`context.facts`) has no empty value. Otherwise, a
+//! rule about large amounts would allow every call of an application that omits the amount.
 //!
 //! A value that cannot be converted to the attribute's type is *unreadable*. `has` still finds it,
 //! but any other use is an evaluation error. On such an error, a `forbid` rule matches and a
@@ -63,6 +64,8 @@ pub struct AttributeShape {
     kind: Option<Kind>,
     /// Whether any policy tests for the attribute with `has`.
     is_optional: bool,
+    /// Whether the attribute is a business fact, which is absent instead of empty if it is missing.
+    is_business_fact: bool,
     /// The nested attributes of a record. Empty for other attributes.
     inner: BTreeMap<String, AttributeShape>,
 }
@@ -172,10 +175,27 @@ impl AttributeShape {
     fn blank(&self) -> Fact {
         match self.kind.unwrap_or(Kind::Text) {
             _ if !self.inner.is_empty() => Fact::Record(self.inner.values().map(|named| named.read(None)).collect()),
+            _ if self.is_business_fact => Fact::Absent,
             Kind::Text => Fact::Text(String::new()),
             Kind::Number => Fact::Number(0),
             Kind::Flag => Fact::Flag(false),
             Kind::Texts => Fact::Texts(Vec::new()),
+        }
+    }
+
+    /// Describes the values in `fact` that a policy cannot read. `path` is the name of this attribute.
+    pub fn errors(&self, path: &str, fact: &Fact) -> Vec<String> {
+        match fact {
+            Fact::Absent if !self.is_optional => vec![format!("{path} is missing")],
+            Fact::Unread if self.inner.is_empty() => {
+                vec![format!("{path} is not {}", self.kind.unwrap_or(Kind::Text).description())]
+            }
+            Fact::Unread => vec![format!("{path} is not an object")],
+            Fact::Record(facts) => {
+                let attributes = self.inner.iter().zip(facts);
+                attributes.flat_map(|((name, shape), fact)| shape.errors(&format!("{path}.{name}"), fact)).collect()
+            }
+            _ => Vec::new(),
         }
     }
 

@@ -42,7 +42,12 @@ impl Bundle {
             return Some("the resource id".to_owned());
         }
         let around = RequestProperties::verified(input);
-        let given = [("args", &input.analysis.args), ("user", &around.user), ("resource", &around.resource)];
+        let given = [
+            ("args", &input.analysis.args),
+            ("user", &around.user),
+            ("facts", &around.facts),
+            ("resource", &around.resource),
+        ];
         let path = given.iter().find_map(|(root, value)| Some((root, lost(self.names.given.under(root)?, value)?)));
         path.map(|(root, path)| format!("context.{root}{path}"))
     }

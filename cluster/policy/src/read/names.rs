@@ -157,7 +157,7 @@ fn fields(record: &str, names: &Names) -> Vec<String> {
         "changes_outside" => typed(&names.kept, "Bool"),
         "recipients_from" => typed(&names.questions.recipients_from, "Bool"),
         "called" => typed(&names.questions.called, "Bool"),
-        "args" | "user" | "resource" => {
+        "args" | "user" | "facts" | "resource" => {
             let given = names.given.under(record).map(|named| named.schema());
             given.into_iter().filter(|fields| !fields.is_empty()).collect()
         }

@@ -188,7 +188,11 @@ impl Builder {
             seen.requested_for = tenant.requester_id(&action.user);
             seen.grant = Some(Box::new(recorded));
         }
-        let grounds = bundles.grounds(&evaluated.evaluation, &evaluated.analysis, action.explain);
+        let mut grounds = bundles.grounds(&evaluated.evaluation, &evaluated.analysis, action.explain);
+        if !evaluated.evaluation.verdict.0.is_allowed() {
+            let input = input(action, &evaluated.analysis, &evaluated.evaluation, facts, &[]);
+            grounds.extend(bundles.each().filter_map(|bundle| bundle.fact_errors(&input, &evaluated.evaluation.rules)));
+        }
         let decide = DecideV1 {
             request,
             actor,

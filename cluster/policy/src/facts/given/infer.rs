@@ -190,6 +190,7 @@ impl Uses {
             self.count += 1;
         }
         let named = path.iter().fold(&mut self.root, |named, name| named.inner.entry((*name).to_owned()).or_default());
+        named.is_business_fact = path.starts_with(&["facts"]);
         if let ["user", name] = path {
             named.kind = named.kind.or(DECLARED.iter().find(|(known, _)| known == name).map(|(_, kind)| *kind));
         }

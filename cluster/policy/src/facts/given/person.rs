@@ -17,6 +17,8 @@ use crate::PolicyInput;
 pub struct RequestProperties<'a> {
     pub user: Value<'a>,
     pub resource: Value<'a>,
+    /// The business facts in `context.facts`.
+    pub facts: Value<'a>,
 }
 
 impl<'a> RequestProperties<'a> {
@@ -31,18 +33,20 @@ impl<'a> RequestProperties<'a> {
         let fields = match Value::of(context_json) {
             Value::Map(fields) => fields,
             Value::Null => Vec::new(),
-            other => return Self { user: other.clone(), resource: other },
+            other => return Self { user: other.clone(), facts: other.clone(), resource: other },
         };
         // The fields of `context.user` are appended last so that they take precedence over AuthZEN
         // subject properties with the same name.
         let mut user = Vec::new();
         let mut own = Vec::new();
         let mut resource = Value::Null;
+        let mut facts = Value::Null;
         for (name, value) in fields {
             match (&*name, value) {
                 ("user", Value::Map(fields)) => own = fields,
                 ("user", Value::Null) => {}
                 ("user", id) => own = vec![("id".into(), id)],
+                ("facts", value) => facts = value,
                 ("resource.properties", value) => resource = value,
                 ("subject.type", Value::Text(kind)) if kind == "user" => {
                     user.insert(0, (Cow::Borrowed("id"), Value::Text(agent.into())));
@@ -56,7 +60,7 @@ impl<'a> RequestProperties<'a> {
         user.reverse();
         user.retain(|(name, _): &(Cow<'a, str>, Value<'a>)| seen.insert(name.clone()));
         user.reverse();
-        Self { user: Value::Map(user), resource }
+        Self { user: Value::Map(user), resource, facts }
     }
 }
 

@@ -180,3 +180,20 @@ fn nested_type_mismatches_do_not_take_exponential_time() {
     let nested = format!("{}\"a\"{}", "if context.automated then ".repeat(60), " else 1".repeat(60));
     assert!(!problems(&nested).is_empty());
 }
+
+#[test]
+fn a_missing_or_malformed_business_fact_is_never_permission() {
+    for (condition, context, matches) in [
+        ("context.facts.amount > 100", r#"{"facts": {"amount": 100}}"#, false),
+        ("context.facts.amount > 100", r#"{"facts": {"amount": 101}}"#, true),
+        ("context.facts.amount > 100", r#"{"facts": {"amount": "some"}}"#, true),
+        ("context.facts.amount > 100", r#"{"facts": {"amount": null}}"#, true),
+        ("context.facts.amount > 100", r#"{"facts": 5}"#, true),
+        ("context.facts.order.is_disputed", "{}", true),
+        ("context.facts.owner != context.user.id", "{}", true),
+        ("context.facts.owner != context.user.id", r#"{"user": "ben", "facts": {"owner": "ben"}}"#, false),
+        ("context.facts has amount && context.facts.amount > 100", "{}", false),
+    ] {
+        assert_eq!(forbids(condition, "{}", context), matches, "{condition} with {context}");
+    }
+}
