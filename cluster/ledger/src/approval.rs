@@ -56,6 +56,8 @@ pub struct Approval {
     pub kind: ActionKind,
     /// Keyed digest of the rules and findings that escalated the action. It is needed for widening.
     pub grounds: KeyedId,
+    /// Whether only business rules escalated the action, so that a denial is not a violation.
+    pub by_business_rule: bool,
     /// Log time of the escalation, in nanoseconds.
     pub at_ns: u64,
     /// Log time at which the approval expires, in nanoseconds (exclusive).

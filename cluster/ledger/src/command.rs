@@ -606,6 +606,9 @@ pub struct EvaluationV1 {
     /// matching rules. For an action that policy does not block, omitting a rule never loses an
     /// obligation or an approver group, because a listed rule has it too.
     pub rules: Vec<[u8; 8]>,
+    /// Whether the action is blocked or escalated only by rules that read no danger or detector. It
+    /// is then not a violation, even if an approver denies it.
+    pub by_business_rule: bool,
     /// Detector findings, sorted by detector number, followed by the dangers, most severe first.
     pub detections: Vec<DetectionV1>,
     /// Whether the action is privileged, that is, it runs code, acts on the system or updates a

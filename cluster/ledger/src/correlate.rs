@@ -138,7 +138,7 @@ pub struct DecidedAction {
     pub kind: u8,
     /// Keyed id of the resource, or [`KeyedId::NONE`] if the action has none.
     pub resource: KeyedId,
-    /// Whether the action was a violation, because policy blocked it or terminated the agent.
+    /// Whether the action was a violation, as defined in [`crate::agent::risk`].
     pub violates: bool,
     /// Entropy of the payload in units of 1/32 bit per byte, if known.
     pub entropy: Option<u8>,

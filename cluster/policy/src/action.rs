@@ -185,7 +185,12 @@ pub fn evaluate_in_session<'a>(
     }
     Evaluated {
         analysis,
-        evaluation: EvaluationV1 { verdict: VerdictOrAllow(result.verdict), rules: result.rules, ..found },
+        evaluation: EvaluationV1 {
+            verdict: VerdictOrAllow(result.verdict),
+            rules: result.rules,
+            by_business_rule: result.by_business_rule,
+            ..found
+        },
         obligations: result.obligations,
         reasons: result.reasons,
         remembered,

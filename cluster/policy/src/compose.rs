@@ -69,6 +69,8 @@ pub(super) fn compose(mut matched: Vec<&RuleText>) -> PolicyResult {
     let lifted = if is_restricted { Verdict::Restrict } else { Verdict::Allow };
     let approval_ttl_s = approval_ttl_s(&matched);
     let escalated_by = if verdict == Verdict::Escalate { escalation_digest(&matched) } else { [0; 32] };
+    let by_business_rule = matches!(verdict, Verdict::Block | Verdict::Escalate)
+        && !matched.iter().any(|rule| rule.verdict == verdict && rule.is_security_rule);
 
     let recorded = select_recorded(matched, verdict);
     let reasons = recorded.iter().map(|rule| rule.sentence().into()).collect();
@@ -76,7 +78,17 @@ pub(super) fn compose(mut matched: Vec<&RuleText>) -> PolicyResult {
     rules.sort_unstable();
 
     let obligations = obligations.into_iter().collect();
-    PolicyResult { verdict, rules, obligations, reasons, lifted, approval_ttl_s, escalated_by, matches: Arc::default() }
+    PolicyResult {
+        verdict,
+        rules,
+        obligations,
+        reasons,
+        lifted,
+        approval_ttl_s,
+        escalated_by,
+        by_business_rule,
+        matches: Arc::default(),
+    }
 }
 
 /// Computes [`PolicyResult::escalated_by`]. The order of the rules and of their groups is ignored.

@@ -205,6 +205,8 @@ pub struct PolicyResult {
     pub approval_ttl_s: u32,
     /// A digest of the ids and approver groups of all escalating rules, or zeros for another verdict.
     pub escalated_by: [u8; 32],
+    /// Whether the action is blocked or escalated only by business rules.
+    pub by_business_rule: bool,
     /// The indices of all matching rules, for use with [`Bundle::matched`]. The list is empty if
     /// this result combines the cluster's and a tenant's bundle.
     matches: Arc<[u16]>,
@@ -289,7 +291,7 @@ impl Bundle {
             let mut facts = BTreeSet::new();
             reads::names_in("facts", &statement.json, &mut facts);
             facts_by_rule.push(facts);
-            rules.push(statement.rule);
+            rules.push(RuleText { is_security_rule: statement.reads.has_findings(), ..statement.rule });
             forbids.push(statement.policy.effect() == Effect::Forbid);
             thresholds.add(&statement.json);
             slices.add(statement.tool, statement.policy);

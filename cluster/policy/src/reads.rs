@@ -169,6 +169,12 @@ impl FactSet {
         !self.any(FactSet(!steady.into_iter().fold(Self::PRINCIPAL, Self::or).0))
     }
 
+    /// Returns `true` if this set contains a danger, a tainted target or a detector's result.
+    pub(super) fn has_findings(self) -> bool {
+        [Self::DETECTIONS, Self::DANGERS, Self::DETECTOR, Self::DETECTOR_SCORE].into_iter().any(|facts| self.any(facts))
+            || self.effects() & Effects::TAINTED_TARGET.bits() != 0
+    }
+
     /// Returns the effects in this set as `Effects` bits.
     pub(super) fn effects(self) -> u16 {
         (self.0 >> EFFECTS_AT) as u16

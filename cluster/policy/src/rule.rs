@@ -68,6 +68,8 @@ pub struct RuleText {
     pub obligations: Vec<Arc<str>>,
     /// The value of `@verdict`, or the default verdict for the policy's effect.
     pub verdict: Verdict,
+    /// Whether the rule depends on a danger or on a detector. All other rules are *business rules*.
+    pub is_security_rule: bool,
     /// The value of `@approval_ttl`, which is the time limit for an approval in seconds, or 0 if
     /// there is none.
     pub approval_ttl_s: u32,
@@ -81,13 +83,24 @@ impl RuleText {
     pub(super) fn default_deny() -> Self {
         let reason = "no policy permits this action".into();
         let (obligations, approval_ttl_s, approvers) = Default::default();
-        Self { id: DEFAULT_DENY.into(), reason, obligations, verdict: Verdict::Block, approval_ttl_s, approvers }
+        Self {
+            id: DEFAULT_DENY.into(),
+            reason,
+            obligations,
+            verdict: Verdict::Block,
+            approval_ttl_s,
+            approvers,
+            is_security_rule: false,
+        }
     }
 
     /// Returns the built-in rules, each paired with the danger that triggers it.
     pub(super) fn built_in() -> [(Danger, Self); BUILT_IN.len()] {
         BUILT_IN.map(|(danger, id, verdict, reason)| {
-            (danger, Self { id: id.into(), reason: reason.into(), verdict, ..Self::default_deny() })
+            (
+                danger,
+                Self { id: id.into(), reason: reason.into(), verdict, is_security_rule: true, ..Self::default_deny() },
+            )
         })
     }
 
@@ -123,7 +136,18 @@ impl RuleText {
             note(Err(fault));
             Vec::new()
         });
-        (Self { id: id.into(), reason: reason.into(), obligations, verdict, approval_ttl_s, approvers }, faults)
+        (
+            Self {
+                id: id.into(),
+                reason: reason.into(),
+                obligations,
+                verdict,
+                approval_ttl_s,
+                approvers,
+                is_security_rule: false,
+            },
+            faults,
+        )
     }
 
     /// Returns `true` if this is a built-in rule. [`DEFAULT_DENY`] does not count as one.

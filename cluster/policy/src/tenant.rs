@@ -105,6 +105,7 @@ impl DecidingBundles {
         let joint = self.combine(&evaluated.matches, own, &of_tenant.matches);
         evaluated.evaluation.verdict = VerdictOrAllow(joint.verdict);
         evaluated.evaluation.rules = joint.rules;
+        evaluated.evaluation.by_business_rule = joint.by_business_rule;
         evaluated.obligations = joint.obligations;
         evaluated.reasons = joint.reasons;
         evaluated.escalated_by = joint.escalated_by;

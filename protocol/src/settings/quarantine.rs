@@ -61,7 +61,7 @@ pub enum QuarantineWhen {
         actions: u16,
     },
     /// The agent had `count` violations of at least `severity` within `within_s` seconds. A
-    /// violation is an action that the policy blocked or that an approver denied.
+    /// violation is an action that a security rule blocked, or escalated and an approver denied.
     Violations {
         /// Number of violations, 1 to 10.
         count: u8,

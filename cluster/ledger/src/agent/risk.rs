@@ -7,6 +7,7 @@
 //! ```
 //!
 //! A *violation* is an action that policy blocks or terminates, or that an approver denies.
+//! Business rules are excluded: a customer who asks for a late refund has not attacked anything.
 //! `behaviour` is based on the fraction of the agent's actions that were violations, and `severity`
 //! is the severity of the current action. `frequency` and `recency` measure how often and how
 //! recently the agent committed violations. `decayed` is the previous score, decayed with a
@@ -173,12 +174,14 @@ impl RiskProfile {
     }
 }
 
-/// Returns 0 unless policy blocks the action or terminates the agent. Otherwise, returns the higher
+/// Returns 0 unless a security rule blocks the action, or policy terminates the agent.
+/// Otherwise, returns the higher
 /// of the action's most severe finding and the severity of the verdict. Requiring approval,
 /// exceeding a limit or matching a hold does not imply that the action is harmful.
 fn severity_of(evaluation: &EvaluationV1, findings: &[DetectionV1]) -> u16 {
     let by_policy = match evaluation.verdict.0 {
         Verdict::Terminate => TERMINATED_SEVERITY,
+        Verdict::Block if evaluation.by_business_rule => return 0,
         Verdict::Block => BLOCKED_SEVERITY,
         Verdict::Allow | Verdict::Restrict | Verdict::Escalate => return 0,
     };

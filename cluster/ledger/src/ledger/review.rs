@@ -13,7 +13,8 @@
 //! - An approval overrides only the escalation by policy. If another check denies the action, the
 //!   approval remains unused.
 //! - A caller may state which approval it expects. This can only block the action.
-//! - A denial counts once as a violation, however often the agent retries the action.
+//! - A denial counts once as a violation, however often the agent retries the action. It does
+//!   not count if only business rules escalated the action.
 //! - A pending approval may be closed without being approved or denied. It then does not count
 //!   towards the requester's maximum number of approvals. An approved one is closed only on request,
 //!   when an always-allow grant takes its place.
@@ -174,6 +175,7 @@ impl Ledger {
                     session: decide.session,
                     digest: decide.review.digest,
                     kind: decide.kind,
+                    by_business_rule: decide.evaluation.by_business_rule,
                     grounds: decide.review.grounds,
                     at_ns,
                     until_ns,
@@ -214,7 +216,7 @@ impl Ledger {
                 self.widen(key, &known, &response.reach);
                 self.sessions.approve(&known.session_key(), known.digest);
             }
-            if state == ApprovalState::Denied {
+            if state == ApprovalState::Denied && !known.by_business_rule {
                 self.count_denial(&known);
             }
             let Some(now) = self.approvals.transition(&key, state, leaf_index) else { return OutcomeV1::NoApproval };

@@ -113,3 +113,20 @@ fn approvals_and_reservations_are_bounded_per_user() {
     check_bound(escalated, APPROVALS_PENDING_PER_USER_MAX, 10_000);
     check_bound(reserving, RESERVATIONS_PER_USER_MAX, 1_000);
 }
+
+#[test]
+fn a_block_or_denial_under_a_business_rule_is_not_a_violation() {
+    for (by_business_rule, violations) in [(true, 0), (false, 2)] {
+        let mut bench = Bench::ready();
+        let approval = bench.ledger.leaf_count();
+        for verdict in [Verdict::Escalate, Verdict::Block] {
+            let mut decide = bench.decision("a");
+            decide.evaluation.verdict = VerdictOrAllow(verdict);
+            decide.evaluation.by_business_rule = by_business_rule;
+            bench.decide(decide);
+        }
+        bench.apply(HeaderV1::DecideApproval(bench.word(approval, false, "ann")));
+
+        assert_eq!(bench.ledger.agent_view(&bench.decision("a").actor).violations, violations);
+    }
+}
