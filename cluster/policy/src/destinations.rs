@@ -57,7 +57,8 @@ fn hashes_of(
     let mut hashes = BTreeSet::new();
     for destination in analysis.destinations(action, own)? {
         for usage in uses(analysis.found.effects).iter() {
-            hashes.insert(marker.path(&format!("destination {}\n{destination}", usage.bits())));
+            // A destination that one user has used is still new to the agent's other users.
+            hashes.insert(marker.path(&format!("destination {} {:?}\n{destination}", usage.bits(), action.user)));
         }
     }
     (hashes.len() <= HASHES_MAX).then(|| hashes.into_iter().collect())
