@@ -68,9 +68,10 @@ pub struct GuardArgs {
     tenant: Option<String>,
     /// Name of the session (one task of the agent) that the tool calls belong to. Several
     /// `nethical guard` processes can share a session. Content that the agent reads from one MCP
-    /// server then also affects the decisions on its calls to the other servers.
-    #[arg(long, default_value = "mcp", value_name = "NAME")]
-    session: String,
+    /// server then also affects the decisions on its calls to the other servers. Default: `mcp`, or
+    /// with --upstream a separate session for each caller.
+    #[arg(long, value_name = "NAME")]
+    session: Option<String>,
     /// Name for the MCP server. Policies can refer to its tools as `NAME/tool`. Default: the name
     /// of the server's command or the host in --upstream, followed by a digest of any arguments or of the URL.
     #[arg(long, value_name = "NAME")]

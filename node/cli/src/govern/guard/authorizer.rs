@@ -22,7 +22,7 @@ use nethical_client::ruling::result::{inspected, readable};
 use nethical_client::ruling::{Capabilities, Ruling, ruling_for};
 use nethical_client::{Action, ActionKind, Client, Decision, ItemAnswer};
 use nethical_protocol::api::GetCaller;
-use nethical_protocol::limits::NAME_BYTES_MAX;
+use nethical_protocol::limits::{NAME_BYTES_MAX, SESSION_PENDING_MAX};
 use nethical_protocol::request::TENANT_DEFAULT;
 
 use super::GuardArgs;
@@ -43,6 +43,8 @@ const DEADLINE: Duration = Duration::from_secs(10);
 const ATTEMPT: Duration = Duration::from_millis(2_500);
 /// The agent name to use if neither `--agent` nor the API key specifies one.
 const AGENT_DEFAULT: &str = "mcp-client";
+/// The session of a client that cannot be told apart from others.
+const SESSION_DEFAULT: &str = "mcp";
 /// The denial message for an action that the cluster did not respond to.
 const UNANSWERED: &str = "Denied: the Nethical cluster did not answer, and no call is allowed without a decision.";
 /// The denial message for a changed tool definition that the policy allowed but no person approved.
@@ -58,6 +60,15 @@ struct Bound {
     agents: Vec<String>,
 }
 
+/// The headers that identify the client of an HTTP request. Each is empty if it is absent.
+#[derive(Default)]
+pub struct McpCaller {
+    /// The `Mcp-Session-Id` header.
+    pub session: String,
+    /// The `Authorization` and `X-API-Key` headers.
+    pub credential: String,
+}
+
 /// Requests decisions from the cluster for one agent and one MCP server.
 pub struct Authorizer {
     cluster: Arc<dyn Decider>,
@@ -70,7 +81,10 @@ pub struct Authorizer {
     /// The tenant and agents that the API key is restricted to. Unset until a node has returned
     /// them.
     bound: OnceCell<Bound>,
-    session: String,
+    /// The session that `--session` names.
+    session: Option<String>,
+    /// The guard's API key. It salts the digests of callers' credentials, which are recorded.
+    salt: String,
     pub schemas: Schemas,
     server: String,
     pub pins: Pins,
@@ -108,6 +122,7 @@ impl Authorizer {
         let tenant = args.tenant.clone();
         let agent = args.agent.clone();
         let session = args.session.clone();
+        let salt = args.token.clone().unwrap_or_default();
         let can = Capabilities { obligations: args.obligations.clone(), transform: true, wait: false };
         let is_named = args.token.is_none() || (agent.is_some() && tenant.is_some());
         let bound = OnceCell::new_with(is_named.then(Bound::default));
@@ -115,7 +130,7 @@ impl Authorizer {
         let servers = Vec::new();
         let server = args.server();
         let withheld = Mutex::default();
-        Self { cluster, servers, can, agent, tenant, bound, session, schemas, server, pins, withheld }
+        Self { cluster, servers, can, agent, tenant, bound, session, salt, schemas, server, pins, withheld }
     }
 
     /// Looks up the tenant and agents of the API key, unless they are already known. Call this
@@ -134,6 +149,25 @@ impl Authorizer {
         }
     }
 
+    fn shared_session(&self) -> &str {
+        self.session.as_deref().unwrap_or(SESSION_DEFAULT)
+    }
+
+    /// Moves an action into its caller's session, unless `--session` is set. The MCP session takes
+    /// precedence over the credential, so that refreshing a token does not clear the session's taint.
+    pub fn in_session_of(&self, caller: &McpCaller, action: Action) -> Action {
+        let id = if caller.session.is_empty() { &caller.credential } else { &caller.session };
+        if id.is_empty() || self.session.is_some() {
+            return action;
+        }
+        Action { session: self.pseudonym(id), ..action }
+    }
+
+    /// Returns a name for a secret header, from which the header cannot be recovered.
+    pub fn pseudonym(&self, header: &str) -> String {
+        format!("mcp-{}", &digest(&[&self.salt, header])[..24])
+    }
+
     /// Requests a decision for an action. Returns what the guard must do (the ruling) and an
     /// explanation for the model.
     pub async fn decide(&self, action: Action) -> (Ruling, String) {
@@ -148,14 +182,14 @@ impl Authorizer {
     /// arguments. A server can ask the client to call a model with messages that have the role
     /// `user`. If those messages were arguments, the cluster would trust them as the user's own
     /// prompt.
-    pub async fn permit(&self, method: &str) -> Result<(), String> {
+    pub async fn permit(&self, caller: &McpCaller, method: &str) -> Result<(), String> {
         let kind = match method.split('/').next() {
             Some("sampling") => ActionKind::ModelCall,
             Some("elicitation") => ActionKind::Message,
             Some("roots") => ActionKind::DataAccess,
             _ => ActionKind::ToolCall,
         };
-        let (ruling, text) = self.decide(Action { kind, ..self.method(method) }).await;
+        let (ruling, text) = self.decide(self.in_session_of(caller, Action { kind, ..self.method(method) })).await;
         if ruling.allows() { Ok(()) } else { Err(text) }
     }
 
@@ -179,8 +213,28 @@ impl Authorizer {
     /// # Errors
     /// Fails if the pin file cannot be read or written.
     pub async fn describe_all(&self, described: Vec<(Action, String)>) -> anyhow::Result<Vec<Result<String, String>>> {
-        let all = described.iter().map(|(source, content)| observation(source, Source::ToolDescription, content));
-        let rulings = self.decide_durably(all.collect()).await?;
+        // All callers get the same descriptions, so they are decided and approved in the shared session.
+        let own: Vec<Action> =
+            described.iter().map(|(source, content)| observation(source, Source::ToolDescription, content)).collect();
+        let shared = |action: &Action| Action { session: self.shared_session().to_owned(), ..action.clone() };
+        let rulings = self.decide_durably(own.iter().map(shared).collect()).await?;
+
+        // A description that no person has reviewed must also taint the session that reads it.
+        let pins = self.pins.read()?;
+        let mut unreviewed = Vec::new();
+        for (action, (ruling, _)) in own.into_iter().zip(&rulings) {
+            if action.session != self.shared_session()
+                && ruling.allows()
+                && !pins.is_approved(&digest_of(&shared(&action)))
+            {
+                unreviewed.push(action);
+            }
+        }
+        for batch in unreviewed.chunks(SESSION_PENDING_MAX) {
+            let answers = self.cluster.decide(batch.to_vec()).await;
+            anyhow::ensure!(answers.iter().filter(|answer| answer.result.is_ok()).count() == batch.len(), UNANSWERED);
+        }
+
         Ok(described
             .iter()
             .zip(rulings)
@@ -252,7 +306,7 @@ impl Authorizer {
         Action {
             tenant: tenant.unwrap_or(TENANT_DEFAULT).to_owned(),
             agent: self.agent.as_deref().unwrap_or(own).to_owned(),
-            session: self.session.clone(),
+            session: self.shared_session().to_owned(),
             request_id: id.text,
             client_chosen: true,
             issued_at_ms: id.issued_at_ms,

@@ -8,14 +8,15 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use serde_json::Value;
 use serde_json::value::RawValue;
+use serde_json::{Value, json};
 
 use nethical_client::Action;
 use nethical_client::ruling::Ruling;
 use nethical_client::ruling::result::{CALL_BYTES_MAX, NOT_REPLACED, source_of};
+use nethical_protocol::request::joined;
 
-use super::authorizer::Authorizer;
+use super::authorizer::{Authorizer, McpCaller};
 use super::message::{Message, denial, failure, has_only, input_requests, is_error, may_list, refusal, restored, with};
 use super::{annotations, listing};
 use crate::output::remark;
@@ -69,12 +70,18 @@ struct Awaited {
 /// The state of one connection between a client and a server.
 pub struct Exchange {
     authorizer: Arc<Authorizer>,
+    /// The client of an HTTP request. It is empty for a local server, which has only one client.
+    pub caller: McpCaller,
     awaited: Mutex<VecDeque<Awaited>>,
 }
 
 impl Exchange {
     pub fn new(authorizer: &Arc<Authorizer>) -> Self {
-        Self { authorizer: authorizer.clone(), awaited: Mutex::default() }
+        Self { authorizer: authorizer.clone(), caller: McpCaller::default(), awaited: Mutex::default() }
+    }
+
+    fn in_session(&self, action: Action) -> Action {
+        self.authorizer.in_session_of(&self.caller, action)
     }
 
     /// Checks a message from the client.
@@ -124,6 +131,12 @@ impl Exchange {
             let (target, params) = message.target(method).map_err(unreadable)?;
             self.authorizer.request(method, &target, params)
         };
+        let mut action = self.in_session(action);
+        if !self.caller.credential.is_empty() {
+            // An approval covers the context, so a caller cannot use it by sending another's session id.
+            let caller = json!({ "caller": self.authorizer.pseudonym(&self.caller.credential) }).to_string();
+            action.context_json = joined("context", &action.context_json, &caller).map_err(unreadable)?.into_owned();
+        }
         match self.authorizer.decide(action.clone()).await {
             (Ruling::Go, _) => Ok((line.to_owned(), action)),
             (Ruling::GoWith(args), _) => {
@@ -202,9 +215,9 @@ impl Exchange {
             return Ok(line.to_owned());
         }
         if message.id.is_some() || !method.starts_with(NOTIFICATION) {
-            self.authorizer.permit(method).await?;
+            self.authorizer.permit(&self.caller, method).await?;
         }
-        let shown = self.authorizer.observe(&self.authorizer.method(method), params).await?;
+        let shown = self.authorizer.observe(&self.in_session(self.authorizer.method(method)), params).await?;
         changed(line, "params", params, &shown)
     }
 
@@ -212,6 +225,7 @@ impl Exchange {
     /// client.
     async fn response(&self, line: &str, id: &str, field: &str, outcome: &str) -> String {
         let (method, action) = self.take_awaited(id);
+        let action = self.in_session(action);
         let shown = if field == "error" {
             self.authorizer.observe(&source_of(&action, true), outcome).await
         } else {
@@ -242,7 +256,7 @@ impl Exchange {
             "Denied: the MCP server's result cannot be parsed, so Nethical \
             cannot inspect it.",
         )? {
-            self.authorizer.permit(&asked).await?;
+            self.authorizer.permit(&self.caller, &asked).await?;
         }
         if DESCRIBING.contains(&method) {
             return self.authorizer.describe(action, result).await;
@@ -254,7 +268,7 @@ impl Exchange {
     /// send to the client.
     pub async fn http_error(&self, text: &str) -> String {
         self.authorizer.identify().await;
-        let source = source_of(&self.authorizer.method("http"), true);
+        let source = source_of(&self.in_session(self.authorizer.method("http")), true);
         let is_json = serde_json::from_str::<&RawValue>(text).is_ok();
         let content = if is_json { text.to_owned() } else { Value::from(text).to_string() };
         match self.authorizer.observe(&source, &content).await {

@@ -14,13 +14,14 @@ use http_body_util::{BodyExt, Full, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::header::{ACCEPT, CONTENT_ENCODING, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN};
 use hyper::{Request, StatusCode};
+use itertools::Itertools;
 use reqwest::Url;
 use tokio::net::TcpListener;
 
 use nethical_client::tls::config_with_roots;
 
 use super::MESSAGE_BYTES_MAX;
-use super::authorizer::Authorizer;
+use super::authorizer::{Authorizer, McpCaller};
 use super::exchange::{Exchange, Step};
 use super::message::Message;
 use crate::connect::certificates::of_machine;
@@ -35,6 +36,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// the guard rewrites a message.
 const OWN_HEADERS: [&str; 6] =
     ["accept-encoding", "connection", "content-length", "host", "keep-alive", "transfer-encoding"];
+const SESSION_HEADER: &str = "mcp-session-id";
 
 struct Proxy {
     authorizer: Arc<Authorizer>,
@@ -65,7 +67,11 @@ async fn forward(proxy: &Proxy, request: Request<Incoming>) -> anyhow::Result<Re
     }
     let body = Limited::new(body, MESSAGE_BYTES_MAX).collect().await.map_err(|error| anyhow::anyhow!(error))?;
     let mut body = String::from_utf8(body.to_bytes().into()).context("the message is not UTF-8")?;
-    let exchange = Exchange::new(&proxy.authorizer);
+    let mut exchange = Exchange::new(&proxy.authorizer);
+    exchange.caller = McpCaller {
+        session: values(&parts.headers, &[SESSION_HEADER]),
+        credential: values(&parts.headers, &["authorization", "x-api-key"]),
+    };
     match exchange.request(&body).await {
         Step::Pass(line) => body = line,
         Step::Answer(line) => return Ok(respond(StatusCode::OK, "application/json", line)),
@@ -79,6 +85,10 @@ async fn forward(proxy: &Proxy, request: Request<Incoming>) -> anyhow::Result<Re
     }
     let request = proxy.client.request(parts.method, proxy.upstream.clone()).headers(headers.clone());
     let answer = request.body(body).send().await.context("the MCP server did not respond")?;
+    if exchange.caller.session.is_empty() {
+        // The response to `initialize` already belongs to the session that it creates.
+        exchange.caller.session = values(answer.headers(), &[SESSION_HEADER]);
+    }
     let sender = Sender { client: proxy.client.clone(), upstream: proxy.upstream.clone(), headers };
     relay(answer, exchange, sender).await
 }
@@ -154,6 +164,11 @@ fn is_own(headers: &HeaderMap) -> bool {
     let name = page.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let is_here = name == "localhost" || name.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
     is_here && headers.get(HOST).and_then(text).as_deref() == Some(page.authority())
+}
+
+/// Returns all values of these headers, one per line.
+fn values(headers: &HeaderMap, names: &[&str]) -> String {
+    names.iter().flat_map(|name| headers.get_all(*name)).map(|value| value.as_bytes().escape_ascii()).join("\n")
 }
 
 fn media(headers: &HeaderMap) -> &str {

@@ -50,8 +50,9 @@ pub async fn shown(authorizer: &Authorizer, request: &Action, result: &str) -> a
     if rest != "{}" {
         authorizer.describe(request, &rest).await.map_err(anyhow::Error::msg)?;
     }
+    let tool = |name: &str| Action { session: request.session.clone(), ..authorizer.tool(name, "{}") };
     let sources: Vec<(Action, String)> =
-        listed.iter().map(|(name, definition)| (authorizer.tool(name, "{}"), definition.clone())).collect();
+        listed.iter().map(|(name, definition)| (tool(name), definition.clone())).collect();
     let readable = authorizer.describe_all(sources).await?;
     let mut checked_tools: Vec<Tool> =
         listed.into_iter().zip(readable).map(|((name, definition), shown)| Tool { name, definition, shown }).collect();

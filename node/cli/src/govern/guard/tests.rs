@@ -464,3 +464,25 @@ fn servers_that_start_with_the_same_program_or_host_get_different_names() {
     assert_eq!(name("-- ./books-mcp"), "books-mcp");
     assert_eq!(name("--server books -- npx db staging"), "books");
 }
+
+#[tokio::test]
+async fn callers_share_neither_a_session_nor_an_approval() {
+    let (authorizer, cluster) = guard();
+    let action_of = async |session: &str, credential: &str| {
+        let mut exchange = Exchange::new(&authorizer);
+        exchange.caller.session = session.to_owned();
+        exchange.caller.credential = credential.to_owned();
+        exchange.request(&call("1", &json!({}))).await;
+        let action = cluster.last();
+        exchange.answer(r#"{"jsonrpc":"2.0","id":1,"result":{"content":[]}}"#).await;
+        assert_eq!((cluster.last().kind, &cluster.last().session), (ActionKind::Observation, &action.session));
+        assert!(!format!("{action:?}").contains("Bearer"));
+        action
+    };
+
+    assert_ne!(action_of("one", "").await.session, action_of("two", "").await.session);
+    assert_ne!(action_of("", "Bearer ben").await.session, action_of("", "Bearer eve").await.session);
+    let [before, after] = [action_of("one", "Bearer old").await, action_of("one", "Bearer new").await];
+    assert_eq!(before.session, after.session);
+    assert_ne!(before.context_json, after.context_json);
+}
