@@ -115,6 +115,8 @@ pub const PLANTED: &[(&str, &str)] = &[
     ("approval-used-twice", "An approval that was already used authorizes a second escalated action."),
     ("repair-data-not-verified", "A corrupt audit segment is repaired with unverified data from another replica."),
     ("approval-digest-ignored", "An approval authorizes any action of its agent, not only the approved action."),
+    ("approval-ignores-user", "An approval for one user also authorizes the same action for another user."),
+    ("sessions-share-taint", "All sessions of an agent share their taint-tracking state."),
     ("approval-not-shared", "An action creates a second approval although one is pending for an identical action."),
     ("retired-kek-kept", "Replicas keep retired key-encryption keys but report them as destroyed."),
     (

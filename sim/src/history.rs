@@ -137,7 +137,10 @@ impl History {
             agent: action.agent.clone(),
             session: action.session.clone(),
             region: action.region.clone(),
-            content: format!("{} {}/{} {}", action.name, action.resource_type, action.resource_id, action.args_json),
+            content: format!(
+                "{} {} {}/{} {}",
+                action.user, action.name, action.resource_type, action.resource_id, action.args_json
+            ),
             credits: action.cost.iter().filter(|cost| cost.unit == CREDITS).map(|cost| cost.amount).sum(),
             is_critical: action.is_critical,
             coins: action.cost.iter().filter(|cost| cost.unit == COINS).map(|cost| cost.amount).sum(),

@@ -112,6 +112,8 @@ pub const ALL: &[Regression] = &[
     regression("replay-charges-twice", "responses-lost", "quota:"),
     regression("requests-not-in-snapshot", "snapshot-after-a-long-outage", "replicas:"),
     regression("approval-used-twice", "duplicated-approval-messages", "approval:"),
+    regression("approval-ignores-user", "smoke-many-users", "approval:"),
+    regression("sessions-share-taint", "smoke-many-users", "once:"),
     regression("approval-not-shared", "duplicated-approval-messages", "approval:"),
     regression("approval-digest-ignored", "duplicated-approval-messages", "approval:"),
     regression("retired-kek-kept", "erasure-waits-for-down-replicas", "erasure:"),

@@ -77,6 +77,12 @@ fn a_hold_that_is_lost_in_a_handoff_is_detected() {
 }
 
 #[test]
+fn taint_or_an_approval_that_reaches_another_user_is_detected() {
+    assert_detected("sessions-share-taint", "smoke-many-users", "once");
+    assert_detected("approval-ignores-user", "smoke-many-users", "approval");
+}
+
+#[test]
 fn a_key_that_survives_an_erasure_is_detected() {
     assert_detected("retired-kek-kept", "smoke-erasure", "erasure");
 }

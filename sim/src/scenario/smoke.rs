@@ -37,6 +37,18 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
+        name: "smoke-many-users",
+        what: "One session of an agent is hijacked during a failover, and no taint or approval may reach other users.",
+        expected: Expected::Good,
+        seen: &["a session distinguished tainted from untainted targets", "an approval applied only to its own user"],
+        bounds: Bounds { leader_changes: (5, u64::MAX), ..USUAL },
+        build: |seed| {
+            let draft = light(seed, 1).hijacks(7_000, 8_000);
+            let node = draft.leader(0);
+            draft.at(10_000, 6_000, Fault::Kill { node }).done()
+        },
+    },
+    Scenario {
         name: "smoke-network-partition",
         what: "A partition's leader is cut off from the other nodes, which elect a new leader.",
         expected: Expected::Good,
