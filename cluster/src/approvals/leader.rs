@@ -225,6 +225,7 @@ impl ApprovalsRequestV1 {
                 && !ended.contains(&known.agent.tenant)
                 && self.only.is_none_or(|only| id.leaf_index == only)
                 && self.tenant.is_none_or(|tenant| known.agent.tenant == tenant)
+                && self.user.is_none_or(|user| known.user == user)
                 && self.state.is_none_or(|state| known.state == state)
         };
         let topology = approvals.topology.now();

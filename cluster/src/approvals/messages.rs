@@ -58,6 +58,8 @@ message! {
         pub only: Option<u64>,
         /// If set, only this tenant's approvals are returned.
         pub tenant: Option<KeyedId>,
+        /// If set, only this user's approvals are returned.
+        pub user: Option<KeyedId>,
         /// If set, only approvals in this state are returned.
         pub state: Option<ApprovalState>,
         /// Maximum number of approvals to return.

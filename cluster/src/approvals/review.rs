@@ -38,6 +38,11 @@ const PAGE_DEFAULT: usize = 50;
 pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<ApprovalList, Problem> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, APPROVALS_PAGE_MAX);
     let tenant = approvals.rules.tenant_filter(query.tenant.as_deref())?;
+    let user = match (&query.user, &query.tenant) {
+        (None, _) => None,
+        (Some(user), Some(tenant)) => Some(approvals.rules.tenant(tenant)?.keys.keyed_id("user", user)),
+        (Some(_), None) => return Err(Problem::new(Code::MalformedRequest, "the filter `user` requires `tenant`")),
+    };
     let state = state_of(&query)?;
     let after: Option<DecisionId> = match &query.cursor {
         None => None,
@@ -47,7 +52,7 @@ pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<App
     };
     let request = |group: GroupId| {
         let after = after.filter(|id| id.log.group == group).map_or(0, |id| id.leaf_index);
-        (group, ApprovalsRequestV1 { group, after, only: None, tenant, state, count: limit as u64 + 1 })
+        (group, ApprovalsRequestV1 { group, after, only: None, tenant, user, state, count: limit as u64 + 1 })
     };
     let reach = approvals.replicas.reach(query.tenant.as_deref(), query.home.as_deref())?;
     let groups = reach.partitions.iter().copied();
@@ -74,7 +79,7 @@ pub async fn one(approvals: Arc<Approvals>, id: DecisionId) -> Result<ApprovalVi
     check_group(&approvals, id)?;
     let group = id.log.group;
     let only = Some(id.leaf_index);
-    let request = ApprovalsRequestV1 { group, after: 0, only, tenant: None, state: None, count: 1 };
+    let request = ApprovalsRequestV1 { group, after: 0, only, tenant: None, user: None, state: None, count: 1 };
     let found = read_leader(&approvals.replicas, group, &request, TIMEOUT).await?;
     let (_, approval) =
         found.first().filter(|(found, _)| *found == id).ok_or_else(|| leader::approval_not_found(id))?;
@@ -245,6 +250,7 @@ async fn approval_view(approvals: &Arc<Approvals>, id: DecisionId, approval: &Ap
         state: approval.state.as_str().to_owned(),
         tenant: None,
         agent: None,
+        user: None,
         action: None,
         summary: None,
         source: None,
@@ -266,6 +272,7 @@ async fn approval_view(approvals: &Arc<Approvals>, id: DecisionId, approval: &Ap
         if let Some(body @ BodyV1::Decision { action, .. }) = &body {
             view.tenant = Some(action.tenant.clone());
             view.agent = Some(action.agent.clone());
+            view.user = Some(action.verified_user().to_owned()).filter(|user| !user.is_empty());
             view.action = Some(body.to_json());
             let control = approvals.rules.view();
             view.summary = summary::of(&control.detectors(&approvals.reader.prepared.detectors), body);

@@ -97,6 +97,9 @@ pub enum ApprovalCommand {
 
 #[derive(Debug, Args)]
 pub struct ListArgs {
+    /// Show only the requests that were made for this user.
+    #[arg(long, value_name = "ID")]
+    user: Option<String>,
     /// List only approval requests in this state.
     #[arg(long, default_value = "pending", value_parser = ["pending", "approved", "denied", "expired", "used", "closed", "any"])]
     state: String,
@@ -146,7 +149,8 @@ pub async fn run(command: ApprovalCommand, format: Format) -> anyhow::Result<()>
 async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     let state = Some(args.state).filter(|state| state != "any");
     let PageArgs { tenant, cursor, limit, endpoint } = args.page;
-    let query = ApprovalQuery { tenant, state, limit: Some(limit as usize), ..ApprovalQuery::default() };
+    let query =
+        ApprovalQuery { tenant, state, user: args.user, limit: Some(limit as usize), ..ApprovalQuery::default() };
     let ask = |home, cursor| endpoint.call(ListApprovals { query: ApprovalQuery { home, cursor, ..query.clone() } });
     let found = page_of_all(cursor, ask).await?;
     let header = ["ID", "STATE", "TENANT", "AGENT", "ACTION", "EXPIRES", "REASON"];
@@ -200,6 +204,9 @@ fn show(view: &ApprovalView, format: Format) -> anyhow::Result<()> {
         [("id", id), ("state", state), ("tenant", tenant), ("agent", agent), ("action", action), ("reason", why)]
     {
         table.add_row(row![name, value]);
+    }
+    if let Some(user) = &view.user {
+        table.add_row(row!["user", user]);
     }
     if let Some(source) = &view.source {
         let what = source.summary.as_ref().map_or("untrusted content", |summary| summary.text.as_str());

@@ -71,6 +71,8 @@ pub struct ApprovalQuery {
     /// covers all homes that data residency allows this node to read, and lists the other homes in
     /// `remote_homes`.
     pub home: Option<String>,
+    /// Return only approvals that were requested for this verified user. It requires `tenant`.
+    pub user: Option<String>,
     /// Return only approvals in this state.
     #[schema(value_type = Option<schema::ApprovalState>)]
     pub state: Option<String>,
@@ -110,6 +112,8 @@ pub struct ApprovalView {
     pub tenant: Option<String>,
     /// The agent that requested the action.
     pub agent: Option<String>,
+    /// The user for whom the agent acts. Absent if the action has no verified user.
+    pub user: Option<String>,
     /// The exact action under review, in the same format as the body of an audit entry.
     #[schema(value_type = Option<Object>)]
     pub action: Option<crate::json::Json>,

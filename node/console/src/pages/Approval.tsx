@@ -78,6 +78,7 @@ function Review({ approval, action }: { approval: View; action: Action | undefin
       <Facts>
         {[
           ["Agent", <AgentLink key="agent" {...approval} />],
+          ["User", approval.user && <Text>{approval.user}</Text>],
           ["Session", action?.session && <SessionLink {...action} />],
           ["Requested", <Time key="requested" at={approval.opened_at_ns} />],
           ["Expires", isPending && <Relative at={approval.expires_at_ns} />],
