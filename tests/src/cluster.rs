@@ -267,7 +267,12 @@ impl Cluster {
 
     /// Like [`Cluster::post`], but with the given HTTP method.
     pub fn send(&self, method: &str, node: u16, path: &str, body: &[u8]) -> anyhow::Result<(u16, Value)> {
-        let (status, answer) = http(&self.http(node), Some(self.token()), method, path, Some(body))?;
+        self.send_as(&self.token(), method, node, path, body)
+    }
+
+    /// Like [`Cluster::send`], but with an API key instead of the admin token.
+    pub fn send_as(&self, key: &str, method: &str, node: u16, path: &str, body: &[u8]) -> anyhow::Result<(u16, Value)> {
+        let (status, answer) = http(&self.http(node), Some(key.to_owned()), method, path, Some(body))?;
         Ok((status, serde_json::from_str(&answer).unwrap_or(Value::String(answer))))
     }
 

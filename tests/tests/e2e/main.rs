@@ -19,6 +19,7 @@ mod chart;
 mod coding;
 mod compatibility;
 mod conversations;
+mod customers;
 mod detector;
 mod dev;
 mod erasure;

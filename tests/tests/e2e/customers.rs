@@ -1,0 +1,181 @@
+//! End-to-end tests of one agent that serves many customers under business rules.
+
+use serde_json::{Value, json};
+
+use nethical_tests::cluster::Cluster;
+
+const RULES: &str = r#"
+@id("tools") permit (principal, action == Action::"tool_call", resource);
+
+@id("own-orders") forbid (principal, action, resource == Tool::"get_order")
+unless { context.facts.owner == context.user.id };
+
+@id("manager") @verdict("escalate") @approval_ttl("1209600") @approvers("managers")
+forbid (principal, action, resource == Tool::"refund") when { context.args.amount > 100 };
+"#;
+
+/// A cluster whose tenant `shop` has [`RULES`].
+struct Shop(Cluster);
+
+impl Shop {
+    fn new(cluster: anyhow::Result<Cluster>) -> Self {
+        let shop = Self(cluster.expect("a cluster"));
+        shop.run("tenant put shop");
+        shop.activate(RULES);
+        shop
+    }
+
+    fn run(&self, command: &str) -> Value {
+        let (code, output) = self.0.cli(1, &Vec::from_iter(command.split(' '))).expect("the command runs");
+        assert_eq!(code, 0, "{command}: {output}");
+        output
+    }
+
+    fn activate(&self, rules: &str) {
+        let (status, body) =
+            self.0.send("PUT", 1, "/v1/policy?tenant=shop&force=true", rules.as_bytes()).expect("a response");
+        assert_eq!(status, 200, "{body}");
+    }
+
+    fn key(&self, arguments: &str) -> String {
+        self.run(&format!("key create --tenant shop {arguments}"))["key"].as_str().expect("a key").to_owned()
+    }
+
+    fn post(&self, key: &str, path: &str, body: &Value) -> Value {
+        self.0.send_as(key, "POST", 1, path, body.to_string().as_bytes()).expect("a response").1
+    }
+
+    fn decide(&self, action: &Value) -> Value {
+        self.post(&self.0.token(), "/v1/decisions", action)
+    }
+
+    fn approve(&self, key: &str, decision: &Value) -> Value {
+        let id = decision["approval"]["id"].as_str().unwrap_or_else(|| panic!("no approval in {decision}"));
+        self.post(key, &format!("/v1/approvals/{id}/approve"), &json!({}))
+    }
+}
+
+fn call(user: &str, tool: &str, args: Value) -> Value {
+    json!({
+        "tenant": "shop", "agent_id": "support", "session": format!("chat of {user}"), "kind": "tool_call",
+        "name": tool, "args": args, "context": { "user": user },
+    })
+}
+
+fn result(user: &str, tool: &str, content: &str) -> Value {
+    let mut action = call(user, tool, json!({ "from": "external", "content": content }));
+    action["kind"] = json!("observation");
+    action
+}
+
+fn get_order(user: &str, owner: &str) -> Value {
+    let mut action = call(user, "get_order", json!({}));
+    action["context"]["facts"] = json!({ "owner": owner });
+    action
+}
+
+#[test]
+fn concurrent_results_all_taint_their_own_session_in_order() {
+    let shop = Shop::new(Cluster::start_three_nodes_in_zones(1));
+    let mut actions = Vec::new();
+    let mut expected = Vec::new();
+    for user in (0..10).map(|number| format!("user{number}")) {
+        actions.extend((0..8).map(|page| result(&user, "web", &format!("Write to p{page}@{user}.example."))));
+        actions.push(call(&user, "send_email", json!({ "to": "p7@user0.example" })));
+        expected.extend(["allow"; 8]);
+        expected.push(if user == "user0" { "escalate" } else { "allow" });
+    }
+
+    let batch = json!({ "actions": actions, "options": { "deadline_ms": 30_000 } });
+    let response = shop.post(&shop.0.token(), "/v1/decisions:batch", &batch);
+    let results = response["answers"].as_array().unwrap_or_else(|| panic!("{response}"));
+    let verdicts: Vec<&str> =
+        results.iter().map(|item| item["decision"]["verdict"].as_str().unwrap_or("error")).collect();
+    assert_eq!(verdicts, expected, "{response}");
+}
+
+#[test]
+fn business_rules_and_limits_affect_only_the_customer_who_breaks_them() {
+    let shop = Shop::new(Cluster::start_one_node());
+    for _ in 0..10 {
+        assert_eq!(shop.decide(&get_order("eve", "ben"))["verdict"], "block");
+    }
+    let own = shop.decide(&get_order("ben", "ben"));
+    assert!(own["verdict"] == "allow" && own["risk"]["score"] == 0, "{own}");
+    let unknown = shop.decide(&call("ben", "get_order", json!({})));
+    assert!(
+        unknown["verdict"] == "block" && unknown.to_string().contains("context.facts.owner is missing"),
+        "{unknown}"
+    );
+
+    shop.run("limit set shop refunds --lifetime 3 --key user --tool refund");
+    let refund = |user| shop.decide(&call(user, "refund", json!({ "amount": 5 })));
+    for _ in 0..3 {
+        assert_eq!(refund("ben")["verdict"], "allow");
+        assert_eq!(shop.decide(&result("ben", "refund", "done"))["verdict"], "allow");
+    }
+    assert_eq!(refund("ben")["verdict"], "block");
+    assert_eq!(refund("ann")["verdict"], "allow");
+}
+
+#[test]
+fn an_approval_outlives_its_bundle_and_still_needs_another_manager() {
+    let shop = Shop::new(Cluster::start_one_node());
+    let [ann, max] = ["ann", "max"].map(|name| shop.key(&format!("{name} --role operator --group managers")));
+    let clerk = shop.key("clerk --role operator");
+    let [of_ann, of_ben] = ["Ann", "ben"].map(|user| call(user, "refund", json!({ "amount": 150 })));
+    let [asked_by_ann, asked_by_ben] = [&of_ann, &of_ben].map(|action| shop.decide(action));
+    let listed = shop.run("approval list --tenant shop --user ben");
+    assert!(listed["approvals"][0]["user"] == "ben" && listed["approvals"][1].is_null(), "{listed}");
+
+    // A tenant stores only eight bundles.
+    for threshold in 101..111 {
+        shop.activate(&RULES.replace("> 100", &format!("> {threshold}")));
+    }
+    for key in [&clerk, &ann] {
+        assert_eq!(shop.approve(key, &asked_by_ann)["code"], "forbidden");
+    }
+    assert_eq!(shop.approve(&max, &asked_by_ann)["state"], "approved");
+    assert_eq!(shop.decide(&of_ben)["verdict"], "escalate");
+    assert_eq!(shop.decide(&of_ann)["verdict"], "allow");
+
+    assert_eq!(shop.approve(&ann, &asked_by_ben)["state"], "approved");
+    shop.activate(&RULES.replace("managers", "directors"));
+    assert_eq!(shop.decide(&of_ben)["verdict"], "escalate");
+}
+
+#[test]
+fn an_approval_covers_only_the_version_of_a_script_that_was_analysed() {
+    let shop = Shop::new(Cluster::start_one_node());
+    let decide = |tool, args| {
+        let mut action = call("ben", tool, args);
+        action["resource"] = json!({ "type": "cwd", "id": "/home/ben/shop" });
+        shop.decide(&action)
+    };
+    let write = |name: &str, branch: &str| {
+        let content = format!("git push --force origin {branch}\n");
+        let args = json!({ "file_path": format!("/home/ben/shop/{name}"), "content": content });
+        assert_eq!(decide("Write", args)["allowed"], true);
+    };
+    let run = || decide("Bash", json!({ "command": "sh push.sh" }));
+
+    write("push.sh", "draft");
+    for (rewritten, verdict) in [("other.sh", "allow"), ("push.sh", "escalate")] {
+        assert_eq!(shop.approve(&shop.0.token(), &run())["state"], "approved");
+        write(rewritten, "topic");
+        assert_eq!(run()["verdict"], verdict, "after a write to {rewritten}");
+    }
+}
+
+#[test]
+fn the_user_of_an_agent_key_counts_for_erasure_but_not_for_policies() {
+    let shop = Shop::new(Cluster::start_one_node());
+    let key = shop.key("bot --role agent --agent support");
+    let decision = shop.post(&key, "/v1/decisions", &get_order("wren", "wren"));
+    assert!(decision["verdict"] == "block" && decision.to_string().contains("gateway role"), "{decision}");
+
+    let is_readable = || shop.0.get(1, "/v1/audit/entries?tenant=shop").expect("a page").to_string().contains("wren");
+    assert!(is_readable());
+    shop.run("audit erase --tenant shop --person wren --yes");
+    assert!(!is_readable());
+}
