@@ -20,6 +20,7 @@ from .decision import Decision
 from .interface import Client
 from .permit import Permit
 from .request import Options
+from .scope import awith_facts
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Unpack
@@ -55,6 +56,7 @@ class AsyncNethical:
 
     async def decide(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Decision:
         """Request a decision for an action. See `Nethical.decide`."""
+        options = await awith_facts(name, args, options)
         return await self.run(self.sync.decide, name, args, **options)
 
     async def authorize(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Decision:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import copy
 import dataclasses
 import os
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
@@ -19,7 +21,8 @@ from .errors import Misconfigured, NethicalError, Refused, ToolFailed, Withheld
 from .node import Reply
 from .permit import Permit
 from .profile import connection
-from .request import Options, action, announced, new_id, plain, result_context, with_user
+from .request import Options, action, announced, new_id, plain, result_context
+from .scope import Facts, User, current, entered, with_facts
 from .tool import governed
 
 if TYPE_CHECKING:
@@ -53,6 +56,7 @@ class Nethical:
     ) -> None:
         """Create a client for the given endpoints, tenant and agent.
 
+        - `session`: the default session of a program with one conversation. Adapters ignore it; see `scope`.
         - `supported_obligations`: the policy obligations that your program fulfils, such as `sandbox`.
         - `approval_wait`: how long tools wait for a person to approve an action, in seconds.
         - `deadline`: the maximum time to obtain a decision, including retries, in seconds.
@@ -67,8 +71,6 @@ class Nethical:
             raise Misconfigured("no tenant: pass `tenant` or set NETHICAL_TENANT")
         self.agent = agent or os.environ.get("NETHICAL_AGENT")
         self.session = session
-        #: The end user on whose behalf the agent acts. See `for_user`.
-        self.user: str | None = None
         self.approval_wait = approval_wait
         self.ttl_s = ttl_s
         #: Set when the cluster has responded that this API key is not permitted to report costs.
@@ -77,25 +79,35 @@ class Nethical:
         # The node's deadline is 90% of the attempt timeout, so that it responds before the client tries another node.
         self._node_wait_ms = max(int(attempt * 900), 1)
 
-    def for_agent(self, agent: str, session: str | None = None) -> Nethical:
-        """Return a copy of this client for another agent or session. The copy shares this client's connections."""
-        return self._copy(agent=agent, session=session or self.session)
-
-    def for_user(self, user: str) -> Nethical:
-        """Return a copy of this client that acts for the end user with the id `user`, for budgets and erasure.
-
-        The copy sets `context.user` in all of its decisions and observations, including those of its adapters.
-        It shares this client's connections and does not change this client, so create one per request.
-        Raises `Misconfigured` unless `user` is a non-empty string.
-        """
-        if not user or not isinstance(user, str):
-            raise Misconfigured(f"the user's id must be a non-empty string, not {user!r}")
-        return self._copy(user=user)
-
-    def _copy(self, **changes: Any) -> Nethical:
-        other = object.__new__(type(self))
-        other.__dict__ |= self.__dict__ | changes
+    def for_agent(self, agent: str) -> Nethical:
+        """Return a copy of this client for another agent. The copy shares this client's connections."""
+        other = copy.copy(self)
+        other.agent = agent
         return other
+
+    @contextmanager
+    def scope(
+        self, *, user: User | None = None, session: str | None = None, facts: Facts | None = None,
+        delegated: bool = False,
+    ) -> Iterator[None]:  # fmt: skip
+        """Describe the request that a `with` block serves, for all clients, decorators and adapters.
+
+        - `user`: the end user's id, or a mapping with `id` and attributes. Rules read it as `context.user`.
+        - `session`: the conversation's id. It must be unique among all users of the agent.
+        - `facts`: a mapping, or a sync or async function `(tool, args)` that returns one for each tool call.
+          Rules read it as `context.facts`.
+        - `delegated`: the input of runs in the block is not the user's text, so adapters do not report it.
+
+        A nested scope inherits omitted values, but not the session or facts of a different user. Raises
+        `Misconfigured` for a malformed value.
+        """
+        with entered(current().nested(user, session, facts, delegated)):
+            yield
+
+    def _session(self) -> str | None:
+        """Return the current session. Users never share the client's default session."""
+        scope = current()
+        return scope.session or (None if scope.user else self.session)
 
     @property
     def aio(self) -> AsyncNethical:
@@ -118,10 +130,10 @@ class Nethical:
         own: Options = {}
         if self.agent:
             own["agent"] = self.agent
-        if self.session:
-            own["session"] = self.session
-        merged: Options = {**own, **options}
-        request = with_user(action(self.tenant, name, args, **merged), self.user)
+        merged: Options = {**own, **with_facts(name, args, options)}
+        if session := options.get("session") or self._session():
+            merged["session"] = session
+        request = current().added_to(action(self.tenant, name, args, **merged))
         return self._decided("/v1/decisions", request | {"options": {"deadline_ms": self._node_wait_ms}})
 
     def action(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Permit:
@@ -179,10 +191,10 @@ class Nethical:
 
     def _observed(self, source: str, content: Any, session: str | None, more: Mapping[str, Any]) -> Decision:
         about = ({"tenant": self.tenant} if self.tenant else {}) | {
-            "agent_id": self.name(), "source": source, "session": session or self.session or "", **more,
+            "agent_id": self.name(), "source": source, "session": session or self._session() or "", **more,
         }  # fmt: skip
         request = about | {"request_id": new_id(), "content": plain(content, "content")}
-        return self._decided("/v1/observations", with_user(request, self.user))
+        return self._decided("/v1/observations", current().added_to(request))
 
     def check_result(
         self, tool: str, result: Any, session: str | None = None, *, args: Mapping[str, Any] | None = None,

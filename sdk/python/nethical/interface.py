@@ -43,7 +43,6 @@ class Client(Protocol):
     """The synchronous client interface. See `Nethical` for the documentation of its methods."""
 
     agent: str | None
-    user: str | None
     approval_wait: float
     ttl_s: int
     costs_refused: threading.Event
@@ -53,9 +52,7 @@ class Client(Protocol):
 
     def name(self) -> str: ...
 
-    def for_agent(self, agent: str, session: str | None = None) -> Client: ...
-
-    def for_user(self, user: str) -> Client: ...
+    def for_agent(self, agent: str) -> Client: ...
 
     def decide(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Decision: ...
 

@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 
 from langchain.agents.middleware import AgentMiddleware, ModelRequest
 from langchain_core.callbacks import BaseCallbackHandler
 from langchain_core.messages import AIMessage, BaseMessage, ToolMessage
-from langchain_core.runnables import ensure_config
+from langchain_core.runnables import RunnableConfig, ensure_config
 from langchain_core.tracers.context import register_configure_hook
 from langchain_core.utils.function_calling import convert_to_openai_tool
 from langgraph.errors import GraphBubbleUp
 
+from . import scope
 from .errors import NethicalError
 from .interface import Client
+from .langgraph_runs import step_of
 from .permit import Permit
 from .providers import is_wrapped, wrap
 from .request import announced
@@ -50,48 +52,67 @@ class Governed(AgentMiddleware[Any, Any]):
         super().__init__()
         self.client, self.observe = client, observe
 
+    def report_prompt(self, state: Any, config: RunnableConfig) -> None:
+        """A node for custom graphs that reports the user's message, also in turns that call no tool."""
+        with _scope(config):
+            self._report(config)
+
+    def _report(self, config: Mapping[str, Any]) -> None:
+        if self.observe:
+            step_of(config).run.report_prompts(self.client)
+
     def wrap_tool_call(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Any]) -> Any:
         """Authorize one tool call, and run it if it is allowed."""
-        client, call = self._client(request), request.tool_call
-        try:
-            with Permit(client, call["name"], call["args"], {}) as permit:
-                try:
-                    result = handler(_allowed(request, permit))
-                except Exception as error:
-                    if self.observe and not isinstance(error, GraphBubbleUp):
-                        client.check_error(call["name"], error, args=permit.args)
-                    raise
-            if self.observe:
-                shown = client.filter_result(call["name"], _shown(result), args=permit.args, failed=_failed(result))
-                _replace(result, shown)
-            return result
-        except NethicalError as error:
-            return _error_message(request, error)
+        with _tool_scope(request):
+            try:
+                self._report(_config(request))
+                return self._call_tool(request, handler)
+            except NethicalError as error:
+                return _error_message(request, error)
 
     async def awrap_tool_call(
         self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Awaitable[Any]]
     ) -> Any:
         """Authorize one tool call, and run it if it is allowed."""
-        client, call = self._client(request), request.tool_call
-        try:
-            async with Permit(client, call["name"], call["args"], {}) as permit:
-                try:
-                    result = await handler(_allowed(request, permit))
-                except Exception as error:
-                    if self.observe and not isinstance(error, GraphBubbleUp):
-                        await client.aio.check_error(call["name"], error, args=permit.args)
-                    raise
-            if self.observe:
-                name, failed = call["name"], _failed(result)
-                _replace(result, await client.aio.filter_result(name, _shown(result), args=permit.args, failed=failed))
-            return result
-        except NethicalError as error:
-            return _error_message(request, error)
+        with _tool_scope(request):
+            try:
+                await self.client.aio.run(self._report, _config(request))
+                return await self._acall_tool(request, handler)
+            except NethicalError as error:
+                return _error_message(request, error)
+
+    def _call_tool(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Any]) -> Any:
+        client, name = self.client, request.tool_call["name"]
+        with Permit(client, name, request.tool_call["args"], {}) as permit:
+            try:
+                result = handler(_allowed(request, permit))
+            except Exception as error:
+                if self.observe and not isinstance(error, GraphBubbleUp):
+                    client.check_error(name, error, args=permit.args)
+                raise
+        if self.observe:
+            _replace(result, client.filter_result(name, _shown(result), args=permit.args, failed=_failed(result)))
+        return result
+
+    async def _acall_tool(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Awaitable[Any]]) -> Any:
+        client, name = self.client.aio, request.tool_call["name"]
+        async with Permit(self.client, name, request.tool_call["args"], {}) as permit:
+            try:
+                result = await handler(_allowed(request, permit))
+            except Exception as error:
+                if self.observe and not isinstance(error, GraphBubbleUp):
+                    await client.check_error(name, error, args=permit.args)
+                raise
+        if self.observe:
+            _replace(result, await client.filter_result(name, _shown(result), args=permit.args, failed=_failed(result)))
+        return result
 
     def wrap_model_call(self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], Any]) -> Any:
         """Reserve tokens, call the model, and settle the actual usage. A denial ends the run."""
-        client = self._client(request)
-        call = _model_call(client, request)
+        client, config = self.client, _config(request)
+        with _scope(config):
+            self._report(config)
+            call = _model_call(client, request)
         call.begin()
         try:
             with call.running(), _listening(call.usage):
@@ -107,8 +128,10 @@ class Governed(AgentMiddleware[Any, Any]):
         self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], Awaitable[Any]]
     ) -> Any:
         """Reserve tokens, call the model, and settle the actual usage. A denial ends the run."""
-        client = self._client(request)
-        call = _model_call(client, request)
+        client, config = self.client, _config(request)
+        with _scope(config):
+            await client.aio.run(self._report, config)
+            call = _model_call(client, request)
         await call.abegin()
         try:
             with call.running(), _listening(call.usage):
@@ -120,11 +143,29 @@ class Governed(AgentMiddleware[Any, Any]):
         await call.aend(is_free=_is_cached(response.result))
         return response
 
-    def _client(self, request: ToolCallRequest | ModelRequest[Any]) -> Client:
-        """Return the client for this conversation, using LangGraph's thread id as the session."""
-        config = getattr(request.runtime, "config", None) or ensure_config()
-        thread = config.get("configurable", {}).get("thread_id")
-        return self.client.for_agent(self.client.name(), thread and str(thread))
+
+def _config(request: ToolCallRequest | ModelRequest[Any]) -> Mapping[str, Any]:
+    return getattr(request.runtime, "config", None) or ensure_config()
+
+
+def _thread(config: Mapping[str, Any]) -> str | None:
+    """Return LangGraph's thread id, unless it was inherited from the run of a different user."""
+    thread = config.get("configurable", {}).get("thread_id")
+    return str(thread) if thread is not None and step_of(config).run.is_for_current_user() else None
+
+
+def _scope(config: Mapping[str, Any]) -> AbstractContextManager[None]:
+    """Add the session and the acting agent to the scope. Runs that start inside it belong to sub-agents."""
+    session = step_of(config).run.session(_thread(config))
+    return scope.changed(session=session, sub_agent=config.get("metadata", {}).get("lc_agent_name"), delegated=True)
+
+
+@contextmanager
+def _tool_scope(request: ToolCallRequest) -> Iterator[None]:
+    config = _config(request)
+    step_of(config).run.check_session(_thread(config), "a `thread_id`")
+    with _scope(config):
+        yield
 
 
 def _model_call(client: Client, request: ModelRequest[Any]) -> ModelCall:

@@ -19,6 +19,7 @@ from litellm.types.guardrails import GuardrailEventHooks
 from .client import Nethical
 from .errors import NethicalError, Unavailable
 from .request import new_id
+from .scope import Scope, entered
 from .spend import ModelCall
 
 _LOG = logging.getLogger("nethical")
@@ -68,7 +69,9 @@ class Guardrail(CustomGuardrail):  # type: ignore[misc]
             return
         parameters = {name: kwargs[name] for name in _PARAMETERS if name in kwargs}
         try:
-            call = ModelCall(self._client(kwargs), kwargs["model"], parameters, has_output=kind != "aembedding")
+            client, scope = self._caller(kwargs)
+            with entered(scope):
+                call = ModelCall(client, kwargs["model"], parameters, has_output=kind != "aembedding")
             await call.abegin()
         except NethicalError as error:
             status = 503 if isinstance(error, Unavailable) else 403
@@ -116,16 +119,16 @@ class Guardrail(CustomGuardrail):  # type: ignore[misc]
     def _take(self, details: Mapping[str, Any]) -> ModelCall | None:
         return self._calls.pop(details.get(_ID, ""), None)
 
-    def _client(self, kwargs: Mapping[str, Any]) -> Nethical:
-        """Return the client for the caller's tenant, agent and end user, taken from the proxy's own metadata."""
+    def _caller(self, kwargs: Mapping[str, Any]) -> tuple[Nethical, Scope]:
+        """Return the caller's client and scope, taken from the proxy's own metadata."""
         known = {**(kwargs.get("metadata") or {}), **(kwargs.get("litellm_metadata") or {})}
         # The owner of a key may be able to edit its metadata, so the team's metadata takes precedence.
         names = {**(known.get("user_api_key_metadata") or {}), **(known.get("user_api_key_team_metadata") or {})}
         agent = names.get("nethical_agent") or known.get("user_api_key_alias") or self._guard.agent
-        client = self._guard.for_agent(agent or _key_name(known.get("user_api_key_hash")), kwargs.get("litellm_session_id"))
+        client = self._guard.for_agent(agent or _key_name(known.get("user_api_key_hash")))
         client.tenant = names.get("nethical_tenant") or client.tenant
         user = known.get("user_api_key_end_user_id") or known.get("user_id")
-        return client.for_user(str(user)) if user else client
+        return client, Scope(user=str(user) if user else None, session=kwargs.get("litellm_session_id"))
 
 
 def _key_name(key: Any) -> str:

@@ -5,13 +5,17 @@ from __future__ import annotations
 import logging
 from collections.abc import Mapping
 from typing import Any
+from weakref import WeakKeyDictionary
 
+from mcp.server.connection import _NO_CHANNEL
 from mcp.server.extension import Extension
 from mcp.types import CallToolRequestParams, CallToolResult, TextContent
 
-from .errors import NethicalError
+from . import scope
+from .errors import Misconfigured, NethicalError
 from .interface import Client
 from .permit import Permit
+from .request import new_id
 
 _LOG = logging.getLogger("nethical")
 
@@ -29,25 +33,45 @@ class Governed(Extension):
 
     def __init__(self, client: Client, server: str, observe: bool) -> None:
         self.client, self.server, self.observe = client, server, observe
+        self._sessions: WeakKeyDictionary[Any, str] = WeakKeyDictionary()
 
     async def intercept_tool_call(self, params: CallToolRequestParams, ctx: Any, call_next: Any) -> Any:
         """Authorize one tool call, and run it if it is allowed."""
-        resource = ("mcp_tool", f"{self.server}/{params.name}")
         try:
-            async with Permit(self.client, params.name, params.arguments, {"resource": resource}) as permit:
-                if permit.args != (params.arguments or {}):
-                    params.arguments = dict(permit.args)
-                try:
-                    result = await call_next(ctx)
-                except Exception as error:
-                    if self.observe:
-                        await self.client.aio.check_error(params.name, error, args=permit.args)
-                    raise
-            return await self._filtered(params.name, permit.args, result) if self.observe else result
+            with scope.changed(session=scope.current().session or self._session(ctx), delegated=True):
+                return await self._call(params, ctx, call_next)
         except NethicalError as error:
             if error.ends_run:
                 _LOG.error("the call to %s was rejected: %s", params.name, error)
             return CallToolResult(content=[TextContent(type="text", text=str(error))], is_error=True)
+
+    def _session(self, ctx: Any) -> str | None:
+        """Return the session of the caller's connection, or `None` if the cluster uses the scope's user instead."""
+        # The session header is not used, because a stateless server does not validate it.
+        connection = ctx.session._connection
+        if connection.session_id:
+            return str(connection.session_id)
+        if connection.outbound is not _NO_CHANNEL:
+            return self._sessions.setdefault(connection.outbound, f"mcp-{new_id()}")
+        if scope.current().user:
+            return None
+        raise Misconfigured(
+            "a stateless MCP request has no session: "
+            "identify the caller with `guard.scope(user=…, session=…)` in the server's middleware"
+        )
+
+    async def _call(self, params: CallToolRequestParams, ctx: Any, call_next: Any) -> Any:
+        resource = ("mcp_tool", f"{self.server}/{params.name}")
+        async with Permit(self.client, params.name, params.arguments, {"resource": resource}) as permit:
+            if permit.args != (params.arguments or {}):
+                params.arguments = dict(permit.args)
+            try:
+                result = await call_next(ctx)
+            except Exception as error:
+                if self.observe:
+                    await self.client.aio.check_error(params.name, error, args=permit.args)
+                raise
+        return await self._filtered(params.name, permit.args, result) if self.observe else result
 
     async def _filtered(self, tool: str, args: Mapping[str, Any], result: Any) -> Any:
         """Return the result, or a copy in which the content and the structured content are redacted."""

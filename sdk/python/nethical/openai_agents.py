@@ -4,24 +4,31 @@ from __future__ import annotations
 
 import dataclasses
 import json
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
+from contextvars import ContextVar
 from typing import Any
 
 from agents import (
     Agent,
     FunctionTool,
+    RunState,
     ToolGuardrailFunctionOutput,
     ToolInputGuardrail,
     ToolInputGuardrailData,
     ToolOutputGuardrail,
     ToolOutputGuardrailData,
+    get_current_trace,
 )
+from agents.run import AgentRunner
 from agents.run_internal import run_loop
 
+from . import scope
 from .errors import Misconfigured, NethicalError
 from .interface import Client
 from .permit import Permit
 from .request import plain
+from .run import Run
 from .spend import UNNAMED, ModelCall
 
 _NAME = "nethical"
@@ -32,6 +39,9 @@ _FAILURE = "An error occurred while running the tool"
 _PERMIT = "_nethical_permit"
 #: This function is wrapped because the Agents SDK's hooks expose neither a run's model nor the model's failures.
 _resolve_model = run_loop.get_model
+#: These methods are wrapped because no hook encloses a run, or distinguishes it from the run of a sub-agent.
+_start_run = AgentRunner.run
+_start_streamed_run = AgentRunner.run_streamed
 
 
 def govern(client: Client, agent: Any, observe: bool, ungoverned: frozenset[str]) -> None:
@@ -40,9 +50,16 @@ def govern(client: Client, agent: Any, observe: bool, ungoverned: frozenset[str]
     Raises `Misconfigured` for a tool that guardrails cannot intercept, such as a hosted tool, unless it is
     listed in `ungoverned`.
     """
-    before: ToolInputGuardrail[Any] = ToolInputGuardrail(lambda data: _before(client, data), _NAME)
+    if not client.agent and isinstance(agent, Agent):
+        # A later turn may start at the target of a handoff, which must keep the agent id that it already has.
+        marked = agent.input_guardrails
+        client = client.for_agent(marked.client.name() if isinstance(marked, _Marked) else agent.name)
+    before: ToolInputGuardrail[Any] = ToolInputGuardrail(lambda data: _before(client, observe, data), _NAME)
     after: ToolOutputGuardrail[Any] = ToolOutputGuardrail(lambda data: _after(client, data, observe), _NAME)
     run_loop.get_model = _model
+    AgentRunner.run = _run  # type: ignore[method-assign]
+    AgentRunner.run_streamed = _run_streamed  # type: ignore[method-assign]
+
     waiting, seen = [agent], set()
     while waiting:
         one = waiting.pop()
@@ -51,7 +68,7 @@ def govern(client: Client, agent: Any, observe: bool, ungoverned: frozenset[str]
         if id(one) in seen:
             continue
         seen.add(id(one))
-        one.input_guardrails = _Marked(one.input_guardrails, client)
+        one.input_guardrails = _Marked(one.input_guardrails, client, observe)
         for tool in one.tools:
             if isinstance(tool, FunctionTool):
                 _guard(tool, before, after)
@@ -82,12 +99,97 @@ def _target(handoff: Any) -> Any:
     return target
 
 
-async def _before(client: Client, data: ToolInputGuardrailData) -> ToolGuardrailFunctionOutput:
-    call = data.context
+@dataclasses.dataclass
+class _ActiveRun:
+    """A run, including its handoffs and the runs that its tools and guardrails start."""
+
+    run: Run
+    conversation: str | None
+    #: The client of the first governed agent, which provides the agent id of the whole run.
+    client: Client | None = None
+
+    def client_or(self, client: Client) -> Client:
+        self.client = self.client or client
+        return self.client
+
+    def acting_as(self, agent: Any) -> AbstractContextManager[None]:
+        return scope.changed(session=self.run.session(self.conversation), sub_agent=agent.name)
+
+
+_active: ContextVar[_ActiveRun | None] = ContextVar("nethical_openai_run", default=None)
+
+
+def _active_run() -> _ActiveRun:
+    """Return the current run. Its input and history are unknown if a custom runner has started it."""
+    return _active.get() or _ActiveRun(Run(has_history=True), None)
+
+
+async def _run(self: AgentRunner, starting_agent: Any, input: Any, **options: Any) -> Any:
+    with _running(starting_agent, input, options):
+        return await _start_run(self, starting_agent, input, **options)
+
+
+def _run_streamed(self: AgentRunner, starting_agent: Any, input: Any, **options: Any) -> Any:
+    # The run continues in a task, which keeps a copy of this context.
+    with _running(starting_agent, input, options):
+        return _start_streamed_run(self, starting_agent, input, **options)
+
+
+@contextmanager
+def _running(agent: Any, input: Any, options: Mapping[str, Any]) -> Iterator[None]:
+    active = _active.get()
+    if active is None or not active.run.is_for_current_user():
+        has_history = isinstance(input, RunState) or bool(options.get("previous_response_id"))
+        active = _ActiveRun(Run(_messages(input), has_history=has_history), _conversation(input, options))
+    if isinstance(agent.input_guardrails, _Marked):
+        active.client_or(agent.input_guardrails.client)
+
+    # Guarded functions and wrapped clients that the run's tools call belong to the same session.
+    session = scope.current().session
+    if active.client and (active.conversation or not active.run.has_history):
+        session = active.run.session(active.conversation)
+    token = _active.set(active)
+    try:
+        with scope.changed(session=session, delegated=True):
+            yield
+    finally:
+        _active.reset(token)
+
+
+def _messages(input: Any) -> list[tuple[str, Any]]:
+    if isinstance(input, RunState):
+        return []
+    if isinstance(input, str):
+        return [("user", input)]
+    return [(_field(item, "role") or "tool", _field(item, "content")) for item in input]
+
+
+def _conversation(input: Any, options: Mapping[str, Any]) -> str | None:
+    """Return the id by which the Agents SDK knows the conversation."""
+    names = (
+        _field(options.get("run_config"), "group_id"),
+        _field(options.get("session"), "session_id"),
+        options.get("conversation_id"),
+        _field(get_current_trace(), "group_id"),
+    )
+    return next((str(name) for name in names if name), None)
+
+
+def _field(value: Any, name: str) -> Any:
+    return value.get(name) if isinstance(value, Mapping) else getattr(value, name, None)
+
+
+async def _before(client: Client, observe: bool, data: ToolInputGuardrailData) -> ToolGuardrailFunctionOutput:
+    call, active = data.context, _active_run()
+    client = active.client_or(client)
+    active.run.check_session(active.conversation, "`RunConfig(group_id=…)`")
     try:
         args = _arguments(data)
         await _leave(call)
-        permit = await Permit(_client(client, data), call.tool_name, args, {}).__aenter__()
+        with active.acting_as(data.agent):
+            if observe:
+                await client.aio.run(active.run.report_prompts, client)
+            permit = await Permit(client, call.tool_name, args, {}).__aenter__()
     except NethicalError as error:
         return _rejection(error)
     except ValueError as error:
@@ -117,8 +219,10 @@ async def _after(client: Client, data: ToolOutputGuardrailData, observe: bool) -
     except Misconfigured:
         content = str(data.output)  # The model also receives this string form.
     name, failed = data.context.tool_name, isinstance(content, str) and content.startswith(_FAILURE)
+    active = _active_run()
     try:
-        shown = await _client(client, data).aio.filter_result(name, content, args=_arguments(data), failed=failed)
+        with active.acting_as(data.agent):
+            shown = await active.client_or(client).aio.filter_result(name, content, args=_arguments(data), failed=failed)
     except NethicalError as error:
         return _rejection(error)
     if shown == content:
@@ -141,33 +245,29 @@ def _rejection(error: NethicalError) -> ToolGuardrailFunctionOutput:
     return ToolGuardrailFunctionOutput.reject_content(str(error))
 
 
-def _client(client: Client, data: ToolInputGuardrailData) -> Client:
-    """Return the client for the acting agent, using the run's `group_id` as the session."""
-    session = getattr(data.context.run_config, "group_id", None)
-    return client.for_agent(client.agent or data.agent.name, session)
-
-
 class _Marked(list[Any]):
     """An input guardrail list that marks its agent as governed. Unlike an attribute, it is inherited by clones."""
 
-    def __init__(self, guardrails: list[Any], client: Client) -> None:
+    def __init__(self, guardrails: list[Any], client: Client, observe: bool) -> None:
         super().__init__(guardrails)
-        self.client = client
+        self.client, self.observe = client, observe
 
 
 def _model(agent: Any, run_config: Any) -> Any:
-    """Return the model that the run selected, wrapped with authorization if the agent is governed."""
+    """Return the model that the run selected, wrapped with authorization if the agent or the run is governed."""
     model, marked = _resolve_model(agent, run_config), agent.input_guardrails
-    if not isinstance(marked, _Marked):
-        return model
-    return _Governed(marked.client.for_agent(marked.client.agent or agent.name, run_config.group_id), model)
+    active = _active_run()
+    if isinstance(marked, _Marked):
+        return _Governed(active.client_or(marked.client), model, agent, marked.observe)
+    return _Governed(active.client, model, agent, observe=False) if active.client else model
 
 
 class _Governed:
     """A model wrapper that reserves tokens before each call and settles them afterwards. A denial ends the run."""
 
-    def __init__(self, client: Client, model: Any) -> None:
+    def __init__(self, client: Client, model: Any, agent: Any, observe: bool) -> None:
         self._client, self._model = client, model
+        self._agent, self._observe = agent, observe
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._model, name)
@@ -177,7 +277,7 @@ class _Governed:
     ) -> Any:
         if getattr(model_settings, "preserve_raw_usage", False) is None:
             model_settings = dataclasses.replace(model_settings, preserve_raw_usage=True)
-        call = self._call(system_instructions, input, model_settings, *args, **named)
+        call = await self._call(system_instructions, input, model_settings, *args, **named)
         await call.abegin()
         try:
             with call.running():
@@ -195,7 +295,7 @@ class _Governed:
     ) -> AsyncIterator[Any]:
         if model_settings.include_usage is None:
             model_settings = dataclasses.replace(model_settings, include_usage=True)
-        call = self._call(system_instructions, input, model_settings, *args, **named)
+        call = await self._call(system_instructions, input, model_settings, *args, **named)
         events = self._model.stream_response(system_instructions, input, model_settings, *args, **named)
         is_free = False
         await call.abegin()
@@ -217,7 +317,7 @@ class _Governed:
             finally:
                 await call.aend(is_free=is_free)
 
-    def _call(
+    async def _call(
         self, system_instructions: Any, input: Any, model_settings: Any, tools: Any, output_schema: Any,
         handoffs: Any, *_: Any, **named: Any,
     ) -> ModelCall:  # fmt: skip
@@ -236,7 +336,12 @@ class _Governed:
         }
         name = getattr(self._model, "model", None)
         name = name if isinstance(name, str) else UNNAMED + type(self._model).__name__
-        return ModelCall(self._client, name, parameters)
+
+        active = _active_run()
+        with active.acting_as(self._agent):
+            if self._observe:
+                await self._client.aio.run(active.run.report_prompts, self._client)
+            return ModelCall(self._client, name, parameters)
 
 
 def _data(value: Any) -> dict[str, Any]:

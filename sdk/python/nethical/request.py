@@ -76,15 +76,6 @@ def action(tenant: str | None, name: str, args: Mapping[str, Any] | None, **opti
     return request | {"args": {str(key): plain(value, str(key)) for key, value in (args or {}).items()}}
 
 
-def with_user(request: dict[str, Any], user: str | None) -> dict[str, Any]:
-    """Set `context.user` in a request, unless it already identifies a user. The user's other attributes are kept."""
-    context = request.get("context") or {}
-    given = context.get("user")
-    if user is None or not (given is None or isinstance(given, Mapping)):
-        return request
-    return request | {"context": {**context, "user": user if given is None else {"id": user, **given}}}
-
-
 def check_names(what: str, given: Mapping[str, object], known: Mapping[str, object]) -> None:
     """Raise `Misconfigured` for an unknown name, and suggest the closest known name."""
     for name in given:

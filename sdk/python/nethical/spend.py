@@ -14,8 +14,10 @@ import weakref
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
+from dataclasses import replace
 from typing import Any
 
+from . import scope
 from .decision import Decision
 from .errors import Misconfigured, NethicalError, Refused
 from .estimate import Estimate
@@ -42,8 +44,9 @@ class ModelCall:
         """Describe a call. `request` contains its parameters, named as in the OpenAI or Anthropic API."""
         self.model = model
         self._outer = _outer.get()
-        user = client.user or (self._outer and self._outer._client.user) or _end_user(request)
-        self._client: Client = client.for_user(user) if user else client
+        self._client = client
+        current = scope.current()
+        self._scope: scope.Scope = replace(current, user=current.user or _end_user(request))
         self._estimate = Estimate(request, has_output)
         #: The adapter records the response here.
         self.usage = Usage(self._estimate, request.get("service_tier"))
@@ -63,12 +66,13 @@ class ModelCall:
         is_same_call = False
         if outer := self._outer:
             is_same_call = outer.model.split("/")[-1] == self.model.split("/")[-1]
-            if is_same_call and outer._client.user == self._client.user:
+            if is_same_call and outer._scope.user_id == self._scope.user_id:
                 decision = outer._take()
             elif is_same_call or outer.model.startswith(UNNAMED):
                 outer.end(is_free=True)
         if decision is None:
-            decision = self._allowed()
+            with scope.entered(self._scope):
+                decision = self._allowed()
         with self._lock:
             self._decision, was_cancelled = decision, self._has_ended
         if outer and is_same_call:
@@ -173,7 +177,8 @@ class ModelCall:
         """
         token = _outer.set(self)
         try:
-            yield
+            with scope.entered(self._scope):
+                yield
         finally:
             _outer.reset(token)
 

@@ -133,6 +133,16 @@ class FakeNode:
         """The requests for model calls."""
         return [request for request in self.requests if request.get("kind") == "model_call"]
 
+    @property
+    def tool_calls(self) -> list[dict[str, Any]]:
+        """The requests for tool calls."""
+        return [request for request in self.requests if request.get("kind") == "tool_call"]
+
+    @property
+    def prompts(self) -> list[str]:
+        """The content that was reported as the user's."""
+        return [request["content"] for request in self.requests if request.get("from") == "user"]
+
     def guard(self, **settings: Any) -> Nethical:
         """Create a client for this node."""
         return Nethical(self.url, **{"tenant": "airline", "agent": "booking-bot"} | settings)

@@ -115,7 +115,8 @@ def test_openai_agents(through: str) -> None:
         with pytest.raises(Exception, match="the agent is terminated") as raised:
             openai_output(node, "quit", through)
         assert isinstance(raised.value.__cause__, AgentTerminated)
-    assert {request["agent_id"] for request in node.requests if request not in node.model_calls} == {"worker"}
+    assert {request["agent_id"] for request in node.requests} == {"chief" if through == "handoff" else "worker"}
+    assert {call["context"]["sub_agent"] for call in node.tool_calls} == {"worker"}
 
 
 def test_openai_agents_with_hosted_tools_are_refused() -> None:
@@ -145,7 +146,7 @@ def test_mcp_server() -> None:
                 assert result.content[0].text.startswith(expected)
                 assert result.is_error == expected.startswith("Denied")
 
-    with FakeNode(policy) as node:
+    with FakeNode(policy) as node, node.guard().scope(session="s"):
         asyncio.run(talk())
     assert node.requests[0]["resource_id"] == "travel/run_command"
 
@@ -167,7 +168,7 @@ def test_langchain_redacts_the_messages_of_a_command() -> None:
 
     request = SimpleNamespace(tool_call={"name": "run", "args": {}}, runtime=None, override=lambda **_: None)
     command = Command(update={"messages": [ToolMessage(SECRET, tool_call_id="c1"), {"content": SECRET}]})
-    with FakeNode(redacts_secrets) as node:
+    with FakeNode(redacts_secrets) as node, node.guard().scope(session="s"):
         first, second = node.guard().langchain().wrap_tool_call(request, lambda _: command).update["messages"]
     assert (first.content, second) == ("[SECRET]", {"content": f"[SECRET]\n\n{NOTICE}"})
 
@@ -187,7 +188,7 @@ def test_langchain_redacts_messages_in_every_form_of_result() -> None:
         lambda message: Command(update=[("messages", [message])]),
         lambda message: Command(update=SimpleNamespace(messages=[message])),
     ]
-    with FakeNode(redacts_secrets) as node:
+    with FakeNode(redacts_secrets) as node, node.guard().scope(session="s"):
         for form in forms:
             message = ToolMessage(SECRET, tool_call_id="c1")
             result = node.guard().langchain().wrap_tool_call(request, lambda _, result=form(message): result)
@@ -202,7 +203,8 @@ def test_openai_agents_read_redacted_results_and_errors() -> None:
     with FakeNode(redacts_secrets) as node:
         assert openai_output(node, "env", "agent") == f"key [SECRET]\n\n{NOTICE}"
         assert SECRET not in openai_output(node, "fail", "agent")
-        assert last_observed(node)["context"] == {"call": {"args": {"command": "fail"}}, "failed": True}
+        context = last_observed(node)["context"]
+        assert context == {"call": {"args": {"command": "fail"}}, "failed": True, "sub_agent": "worker"}
 
 
 def test_mcp_clients_read_redacted_results_and_errors() -> None:
@@ -219,7 +221,7 @@ def test_mcp_clients_read_redacted_results_and_errors() -> None:
             result = await client.call_tool("run", {"command": "fail"})
             assert result.is_error and SECRET not in result.model_dump_json()
 
-    with FakeNode(redacts_secrets) as node:
+    with FakeNode(redacts_secrets) as node, node.guard().scope(session="s"):
         asyncio.run(talk())
     assert last_observed(node)["context"] == {"call": {"args": {"command": "fail"}}, "failed": True}
 

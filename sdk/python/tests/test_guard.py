@@ -115,7 +115,7 @@ def test_settings_come_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> 
         settings = {"ENDPOINT": f"{node.url},", "TENANT": "t", "AGENT": "a", "TOKEN": "nth_x"}
         for name, value in settings.items():
             monkeypatch.setenv(f"NETHICAL_{name}", value)
-        assert Nethical().for_agent("b", "s").decide("look")
+        assert Nethical(session="s").for_agent("b").decide("look")
         monkeypatch.delenv("NETHICAL_TENANT")
         assert Nethical().observe("page", "hello"), "the API key identifies the tenant"
     assert node.keys == ["Bearer nth_x"] * 2 and "tenant" not in node.requests[1]

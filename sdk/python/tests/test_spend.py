@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import gc
 import os
 import threading
@@ -151,11 +152,13 @@ def test_rejected_usage_is_logged_and_replaced_with_an_estimate(models: FakeMode
     assert "was rejected, so an estimate is settled: it is malformed-request" in caplog.text
 
 
-def test_the_request_names_the_user_unless_the_client_does(node: FakeNode, models: FakeModels) -> None:
-    for guard in (node.guard(), node.guard().for_user("mia")):
-        guard.wrap(plain("OpenAI", models)).chat.completions.create(**asking(user="ann"))
-        guard.wrap(plain("OpenAI", models)).responses.create(model="m-1", input="hi", safety_identifier="bo")
-        guard.wrap(plain("Anthropic", models)).messages.create(**asking(metadata={"user_id": "cy"}))
+def test_the_request_names_the_user_unless_the_scope_does(node: FakeNode, models: FakeModels) -> None:
+    guard = node.guard()
+    for user in (None, "mia"):
+        with guard.scope(user=user):
+            guard.wrap(plain("OpenAI", models)).chat.completions.create(**asking(user="ann"))
+            guard.wrap(plain("OpenAI", models)).responses.create(model="m-1", input="hi", safety_identifier="bo")
+            guard.wrap(plain("Anthropic", models)).messages.create(**asking(metadata={"user_id": "cy"}))
     assert [call["context"]["user"] for call in node.model_calls] == ["ann", "bo", "cy", "mia", "mia", "mia"]
 
 
@@ -163,15 +166,16 @@ def test_nested_adapters_keep_the_user_and_charge_once(node: FakeNode, models: F
     from langchain.agents import create_agent
     from langchain_openai import ChatOpenAI
 
-    def invoke(outer: Any, inner: Any, text: str) -> None:
+    def invoke(text: str, **inner: Any) -> None:
         model = ChatOpenAI(model="m-1", base_url=models.url, api_key="k", max_retries=1)
-        model.root_client = inner.wrap(model.root_client)
+        model.root_client = node.guard().wrap(model.root_client)
         model.client = model.root_client.chat.completions
-        create_agent(model, [], middleware=[outer.langchain()]).invoke({"messages": [text]})
+        model.client.create = functools.partial(model.client.create, **inner)
+        create_agent(model, [], middleware=[node.guard().langchain()]).invoke({"messages": [text]})
 
-    with pytest.raises(Exception, match="busy"):
-        invoke(node.guard().for_user("mia"), node.guard(), "REFUSE")
-    invoke(node.guard(), node.guard().for_user("ann"), "hi")
+    with pytest.raises(Exception, match="busy"), node.guard().scope(user="mia"):
+        invoke("REFUSE")
+    invoke("hi", user="ann")
     assert [call.get("context", {}).get("user") for call in node.model_calls] == ["mia", "mia", None, "ann"]
     assert node.outcomes == [None, None, None, exact(CHAT)]
 
@@ -250,7 +254,7 @@ def test_langchain(node: FakeNode, models: FakeModels, is_wrapped: bool) -> None
     assert (refused, [seen(outcome) for outcome in estimated], len(node.model_calls)) == (None, [0, 2, 2], 7)
     first = node.model_calls[0]
     assert (first["name"], first["session"], first["cost"]["tokens.output"]) == ("m-1", "task-17", reserve(50, 600))
-    node.script = [denies]
+    node.script = [counts, denies]
     with pytest.raises(Denied):
         agent.invoke({"messages": ["hi"]})
     assert len(models.requests) == 7
@@ -317,7 +321,7 @@ def test_openai_agents(node: FakeNode, models: FakeModels, is_wrapped: bool, use
         whole, streamed, refused, cancelled = node.outcomes
         assert whole["usage"] == (RESPONSES if use_responses else CHAT) and streamed["usage"]["output_tokens"] == 7
         assert refused is None and seen(cancelled) <= 2 and len(node.model_calls) == 4
-        node.script = [denies]
+        node.script = [counts, denies]
         with pytest.raises(Denied):
             await Runner.run(agent, "hi", run_config=config)
 

@@ -1,0 +1,108 @@
+"""Tests that the request scope reaches every request, and only the requests inside it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+from typing import Any
+
+import pytest
+from fake import FakeNode, allows
+
+from nethical import Misconfigured
+
+
+def test_decisions_and_observations_name_the_user_and_session() -> None:
+    with FakeNode(allows) as node:
+        guard = node.guard()
+        tool = guard.for_agent("clerk").tool(observe=True)(lambda order: "done")
+        with guard.scope(user="mia", session="s"):
+            tool("A-17")
+            guard.observe("prompt", "hello", user=True)
+            asyncio.run(guard.aio.decide("refund"))
+        guard.decide("outside")
+    *inside, outside = node.requests
+    assert [(request["context"]["user"], request["session"]) for request in inside] == [("mia", "s")] * 4
+    assert not outside.keys() & {"context", "session"}
+
+
+def test_an_action_keeps_its_context_and_gets_no_attributes_of_another_user() -> None:
+    with FakeNode(allows) as node, node.guard().scope(user={"id": "mia", "tier": 1}):
+        node.guard().decide("refund", context={"user": {"role": "clerk"}, "data_subject": "ann"})
+        node.guard().decide("refund", context={"user": {"id": "eve"}})
+    assert node.requests[0]["context"] == {"user": {"id": "mia", "tier": 1, "role": "clerk"}, "data_subject": "ann"}
+    assert node.requests[1]["context"] == {"user": {"id": "eve"}}
+
+
+def test_nested_scopes_inherit_unless_the_user_differs() -> None:
+    with FakeNode(allows) as node:
+        guard = node.guard(session="default")
+        with guard.scope(user="mia", session="s", facts={"tier": 1}):
+            for inner in ({"session": "t"}, {"user": "eve"}, {"user": {"id": "mia"}}):
+                with guard.scope(**inner):
+                    guard.decide("refund")
+    assert [(request.get("session"), request["context"]) for request in node.requests] == [
+        ("t", {"user": "mia", "facts": {"tier": 1}}),
+        (None, {"user": "eve"}),
+        ("s", {"user": {"id": "mia"}, "facts": {"tier": 1}}),
+    ]
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_the_callback_runs_once_per_tool_call_and_cannot_change_it(is_async: bool) -> None:
+    tools = []
+
+    def facts(tool: str, args: dict[str, Any]) -> Any:
+        tools.append(tool)
+        result = {"owner": args.pop("order")}
+        return asyncio.sleep(0, result) if is_async else result
+
+    with FakeNode(allows) as node, node.guard().scope(facts=facts):
+        node.guard().decide("refund", {"order": "a"})
+        asyncio.run(node.guard().aio.decide("cancel", {"order": "b"}))
+        node.guard().decide("m-1", kind="model_call")
+    assert tools == ["refund", "cancel"]
+    assert [call["context"]["facts"]["owner"] + call["args"]["order"] for call in node.tool_calls] == ["aa", "bb"]
+
+
+def test_the_callback_can_call_a_guarded_function() -> None:
+    with FakeNode(allows) as node, node.guard().scope(facts=node.guard().tool(name="look")(lambda tool, args: {})):
+        node.guard().decide("refund")
+    assert [call["name"] for call in node.tool_calls] == ["look", "refund"]
+
+
+def test_a_generator_can_be_closed_in_another_context() -> None:
+    def stream() -> Any:
+        with node.guard().scope(user="mia"):
+            yield
+
+    with FakeNode(allows) as node, node.guard().scope(user="ben"):
+        events = stream()
+        contextvars.copy_context().run(next, events)
+        events.close()
+        node.guard().decide("refund")
+    assert node.requests[0]["context"] == {"user": "ben"}
+
+
+@pytest.mark.parametrize(
+    ("scope", "remedy"),
+    [
+        ({"user": ""}, "non-empty string"),
+        ({"user": {"name": "mia"}}, "as `id`"),
+        ({"user": {"id": "mia", "row": object()}}, "'row' in `user` is not JSON"),
+        ({"session": ""}, "non-empty string"),
+        ({"facts": ["vip"]}, "use a mapping"),
+        ({"facts": {"amount": float("nan")}}, "finite numbers"),
+        ({"facts": lambda tool, args: None}, "use a mapping"),
+        ({"facts": lambda tool, args: args["order"]}, "raised KeyError for 'refund'"),
+        ({"facts": lambda tool, args: asyncio.sleep(0, {})}, "make the tool async"),
+    ],
+)
+def test_a_malformed_scope_stops_the_tool(scope: dict[str, Any], remedy: str) -> None:
+    async def call() -> None:
+        with node.guard().scope(**scope):
+            node.guard().tool(name="refund")(lambda: pytest.fail("the tool ran"))()
+
+    with FakeNode(allows) as node, pytest.raises(Misconfigured, match=remedy):
+        asyncio.run(call())
+    assert not node.requests
