@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, contextmanager
 from contextvars import ContextVar
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from langchain.agents.middleware import AgentMiddleware, ModelRequest
@@ -14,8 +15,10 @@ from langchain_core.runnables import RunnableConfig, ensure_config
 from langchain_core.tracers.context import register_configure_hook
 from langchain_core.utils.function_calling import convert_to_openai_tool
 from langgraph.errors import GraphBubbleUp
+from langgraph.types import interrupt
 
 from . import scope
+from .decision import Denied, NeedsApproval
 from .errors import NethicalError
 from .interface import Client
 from .langgraph_runs import step_of
@@ -34,7 +37,11 @@ _NOT_SENT = {"id", "artifact", "response_metadata", "usage_metadata"}
 _RAW_USAGE = {"openai": "token_usage", "anthropic": "usage"}
 #: Model attributes that hold request parameters, which may name the end user or select a service tier.
 _MODEL_PARAMETERS = ("model_kwargs", "extra_body", "kwargs")
+#: The key under which LangGraph passes a graph's checkpointer to its nodes.
+_CHECKPOINTER = "__pregel_checkpointer"
 
+#: True if resuming the current tool call, or one that encloses it, would also repeat other tool calls.
+_has_siblings: ContextVar[bool] = ContextVar("nethical_has_siblings", default=False)
 _listener: ContextVar[_Listener | None] = ContextVar("nethical_listener", default=None)
 register_configure_hook(_listener, inheritable=True)
 
@@ -83,7 +90,9 @@ class Governed(AgentMiddleware[Any, Any]):
 
     def _call_tool(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Any]) -> Any:
         client, name = self.client, request.tool_call["name"]
-        with Permit(client, name, request.tool_call["args"], {}) as permit:
+        with ExitStack() as stack:
+            with _pausing(request):
+                permit = stack.enter_context(Permit(client, name, request.tool_call["args"], {}))
             try:
                 result = handler(_allowed(request, permit))
             except Exception as error:
@@ -96,7 +105,9 @@ class Governed(AgentMiddleware[Any, Any]):
 
     async def _acall_tool(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Awaitable[Any]]) -> Any:
         client, name = self.client.aio, request.tool_call["name"]
-        async with Permit(self.client, name, request.tool_call["args"], {}) as permit:
+        async with AsyncExitStack() as stack:
+            with _pausing(request):
+                permit = await stack.enter_async_context(Permit(self.client, name, request.tool_call["args"], {}))
             try:
                 result = await handler(_allowed(request, permit))
             except Exception as error:
@@ -164,8 +175,42 @@ def _scope(config: Mapping[str, Any]) -> AbstractContextManager[None]:
 def _tool_scope(request: ToolCallRequest) -> Iterator[None]:
     config = _config(request)
     step_of(config).run.check_session(_thread(config), "a `thread_id`")
-    with _scope(config):
+    is_alone = step_of(config).has_own_task or _is_only_call(request)
+    token = _has_siblings.set(_has_siblings.get() or not is_alone)
+    try:
+        with _scope(config):
+            yield
+    finally:
+        _has_siblings.reset(token)
+
+
+def _is_only_call(request: ToolCallRequest) -> bool:
+    """Return whether the state shows that the model requested no other tool along with this one."""
+    state = request.state
+    fields = state if isinstance(state, Mapping) else getattr(state, "__dict__", {"messages": state})
+    for messages in fields.values():
+        for message in reversed(messages) if isinstance(messages, list) else ():
+            ids = [call["id"] for call in message.tool_calls] if isinstance(message, AIMessage) else []
+            if request.tool_call["id"] in ids:
+                return len(ids) == 1
+    return False
+
+
+@contextmanager
+def _pausing(request: ToolCallRequest) -> Iterator[None]:
+    """Interrupt the graph if the block's action is escalated. Resuming runs the node, and thus the block, again."""
+    try:
         yield
+    except NeedsApproval as escalation:
+        decision, call = escalation.decision, request.tool_call
+        if not ensure_config().get("configurable", {}).get(_CHECKPOINTER):
+            raise
+        if _has_siblings.get():
+            advice = "To wait for the approval, repeat exactly this call, with no other tool call in the same message."
+            raise Denied(replace(decision, text=f"{decision.text} {advice}")) from None
+        # `interrupt` returns once for each earlier resume value. These are ignored: only the cluster can approve.
+        while True:
+            interrupt({"approval": decision.approval, "tool": call["name"], "args": call["args"]})
 
 
 def _model_call(client: Client, request: ModelRequest[Any]) -> ModelCall:

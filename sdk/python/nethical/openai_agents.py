@@ -12,18 +12,25 @@ from typing import Any
 from agents import (
     Agent,
     FunctionTool,
+    FunctionToolResult,
     RunState,
+    ToolApprovalItem,
     ToolGuardrailFunctionOutput,
     ToolInputGuardrail,
     ToolInputGuardrailData,
+    ToolInputGuardrailResult,
     ToolOutputGuardrail,
     ToolOutputGuardrailData,
     get_current_trace,
 )
+from agents._tool_identity import get_function_tool_lookup_key_for_tool
+from agents.agent_tool_state import peek_agent_tool_run_result
 from agents.run import AgentRunner
-from agents.run_internal import run_loop
+from agents.run_internal import run_loop, tool_execution
+from agents.tool import get_function_tool_origin
 
 from . import scope
+from .decision import NeedsApproval
 from .errors import Misconfigured, NethicalError
 from .interface import Client
 from .permit import Permit
@@ -37,11 +44,21 @@ _NAME = "nethical"
 _FAILURE = "An error occurred while running the tool"
 #: The attribute of a tool call's context that passes the permit from the input guardrail to the output guardrail.
 _PERMIT = "_nethical_permit"
+#: The attribute of a tool call's context that passes the decision from the approval step to the input guardrail.
+_DECIDED = "_nethical_decided"
+#: The attribute of an interruption that has the approval's id.
+_APPROVAL = "_nethical_approval"
+#: The key under which a paused run's session is saved, among the guardrail results of its `RunState`.
+_SESSION = "nethical_session"
 #: This function is wrapped because the Agents SDK's hooks expose neither a run's model nor the model's failures.
 _resolve_model = run_loop.get_model
 #: These methods are wrapped because no hook encloses a run, or distinguishes it from the run of a sub-agent.
 _start_run = AgentRunner.run
 _start_streamed_run = AgentRunner.run_streamed
+#: The approval step is wrapped because a `needs_approval` callback is not enough: it is skipped when a run
+#: resumes, and it makes every call pause whose arguments are changed by validation.
+_Executor: Any = tool_execution._FunctionToolBatchExecutor
+_check_own_approval = _Executor._maybe_execute_tool_approval
 
 
 def govern(client: Client, agent: Any, observe: bool, ungoverned: frozenset[str]) -> None:
@@ -57,6 +74,7 @@ def govern(client: Client, agent: Any, observe: bool, ungoverned: frozenset[str]
     before: ToolInputGuardrail[Any] = ToolInputGuardrail(lambda data: _before(client, observe, data), _NAME)
     after: ToolOutputGuardrail[Any] = ToolOutputGuardrail(lambda data: _after(client, data, observe), _NAME)
     run_loop.get_model = _model
+    _Executor._maybe_execute_tool_approval = _check_approval
     AgentRunner.run = _run  # type: ignore[method-assign]
     AgentRunner.run_streamed = _run_streamed  # type: ignore[method-assign]
 
@@ -80,6 +98,11 @@ def govern(client: Client, agent: Any, observe: bool, ungoverned: frozenset[str]
         for server in one.mcp_servers:
             _guard(server, before, after)
         waiting += [_target(handoff) for handoff in one.handoffs]
+
+
+def pending_approvals(result: Any) -> list[str]:
+    """Return the ids of the approvals for which a run has paused. `result` is the result of that run."""
+    return [vars(item)[_APPROVAL] for item in result.interruptions if _APPROVAL in vars(item)]
 
 
 def _guard(tool: Any, before: ToolInputGuardrail[Any], after: ToolOutputGuardrail[Any]) -> None:
@@ -165,8 +188,10 @@ def _messages(input: Any) -> list[tuple[str, Any]]:
 
 
 def _conversation(input: Any, options: Mapping[str, Any]) -> str | None:
-    """Return the id by which the Agents SDK knows the conversation."""
+    """Return the session of a paused run, or the id by which the Agents SDK knows the conversation."""
+    saved = input._tool_input_guardrail_results if isinstance(input, RunState) else []
     names = (
+        *(_field(result.output.output_info, _SESSION) for result in reversed(saved)),
         _field(options.get("run_config"), "group_id"),
         _field(options.get("session"), "session_id"),
         options.get("conversation_id"),
@@ -179,8 +204,50 @@ def _field(value: Any, name: str) -> Any:
     return value.get(name) if isinstance(value, Mapping) else getattr(value, name, None)
 
 
+async def _check_approval(executor: Any, **step: Any) -> Any:
+    """Decide a call once the tool's own `needs_approval` is satisfied, and pause the run if it is escalated."""
+    tool, call, agent = step["func_tool"], step["tool_context"], executor.public_agent
+    result = await _check_own_approval(executor, **step)
+    guardrail = next((one for one in tool.tool_input_guardrails or [] if one.name == _NAME), None)
+    if guardrail is None:
+        return result
+
+    # A call of a sub-agent that has paused was decided when it started.
+    inner_run = peek_agent_tool_run_result(step["raw_tool_call"], scope_id=executor.tool_state_scope_id)
+    if result is None and not getattr(inner_run, "interruptions", None):
+        output = await guardrail.run(ToolInputGuardrailData(call, agent))
+        vars(call)[_DECIDED] = output
+        if approval := _field(output.output_info, "approval"):
+            result = _interruption(executor, step, approval)
+
+    may_pause = result is not None or getattr(tool, "_agent_instance", None)
+    if may_pause:
+        saved = ToolGuardrailFunctionOutput.allow({_SESSION: scope.current().session})
+        executor.tool_input_guardrail_results.append(ToolInputGuardrailResult(guardrail, saved))
+    return result
+
+
+def _interruption(executor: Any, step: Mapping[str, Any], approval: str) -> FunctionToolResult:
+    tool = step["func_tool"]
+    item = ToolApprovalItem(
+        agent=executor.public_agent,
+        raw_item=step["raw_tool_call"],
+        tool_name=tool.name,
+        tool_origin=get_function_tool_origin(tool),
+        tool_lookup_key=get_function_tool_lookup_key_for_tool(tool),
+    )
+    vars(item)[_APPROVAL] = approval
+    # This only lets a resumed run reach `_check_approval` again, where the cluster decides.
+    executor.context_wrapper.approve_tool(item)
+    return FunctionToolResult(tool=tool, output=None, run_item=item)
+
+
 async def _before(client: Client, observe: bool, data: ToolInputGuardrailData) -> ToolGuardrailFunctionOutput:
     call, active = data.context, _active_run()
+    decided: ToolGuardrailFunctionOutput | None = vars(call).pop(_DECIDED, None)
+    if decided:
+        return decided
+
     client = active.client_or(client)
     active.run.check_session(active.conversation, "`RunConfig(group_id=…)`")
     try:
@@ -190,6 +257,8 @@ async def _before(client: Client, observe: bool, data: ToolInputGuardrailData) -
             if observe:
                 await client.aio.run(active.run.report_prompts, client)
             permit = await Permit(client, call.tool_name, args, {}).__aenter__()
+    except NeedsApproval as error:
+        return ToolGuardrailFunctionOutput.reject_content(str(error), {"approval": error.decision.approval})
     except NethicalError as error:
         return _rejection(error)
     except ValueError as error:
@@ -220,9 +289,10 @@ async def _after(client: Client, data: ToolOutputGuardrailData, observe: bool) -
         content = str(data.output)  # The model also receives this string form.
     name, failed = data.context.tool_name, isinstance(content, str) and content.startswith(_FAILURE)
     active = _active_run()
+    client = active.client_or(client)
     try:
         with active.acting_as(data.agent):
-            shown = await active.client_or(client).aio.filter_result(name, content, args=_arguments(data), failed=failed)
+            shown = await client.aio.filter_result(name, content, args=_arguments(data), failed=failed)
     except NethicalError as error:
         return _rejection(error)
     if shown == content:

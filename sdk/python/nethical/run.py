@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from . import scope
+from .decision import Denied
 from .errors import Misconfigured
 from .interface import Client
 
@@ -60,7 +61,10 @@ class Run:
         # Parallel tool calls wait here, so that none is decided before the cluster has seen the messages.
         with self._lock, scope.changed(sub_agent=None):
             for prompt in self._prompts[self._reported.setdefault(key, 0) :]:
-                client.observe("prompt", prompt, user=True).check()
+                decision = client.observe("prompt", prompt, user=True)
+                if decision.approval:
+                    raise Denied(decision)  # The run must not pause, because resuming skips its messages.
+                decision.check()
                 self._reported[key] += 1
 
 

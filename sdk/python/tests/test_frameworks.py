@@ -166,7 +166,7 @@ def test_langchain_redacts_the_messages_of_a_command() -> None:
     from langchain_core.messages import ToolMessage
     from langgraph.types import Command
 
-    request = SimpleNamespace(tool_call={"name": "run", "args": {}}, runtime=None, override=lambda **_: None)
+    request = SimpleNamespace(tool_call={"name": "run", "args": {}}, state={}, runtime=None, override=lambda **_: None)
     command = Command(update={"messages": [ToolMessage(SECRET, tool_call_id="c1"), {"content": SECRET}]})
     with FakeNode(redacts_secrets) as node, node.guard().scope(session="s"):
         first, second = node.guard().langchain().wrap_tool_call(request, lambda _: command).update["messages"]
@@ -179,7 +179,7 @@ def test_langchain_redacts_messages_in_every_form_of_result() -> None:
     from langchain_core.messages import ToolMessage
     from langgraph.types import Command
 
-    request = SimpleNamespace(tool_call={"name": "run", "args": {}}, runtime=None, override=lambda **_: None)
+    request = SimpleNamespace(tool_call={"name": "run", "args": {}}, state={}, runtime=None, override=lambda **_: None)
     forms: list[Any] = [
         lambda message: [message],
         lambda message: [Command(goto="next"), Command(update={"messages": [message]})],
