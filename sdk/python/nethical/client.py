@@ -22,7 +22,7 @@ from .node import Reply
 from .permit import Permit
 from .profile import connection
 from .request import Options, action, announced, new_id, plain, result_context
-from .scope import Facts, User, current, entered, with_facts
+from .scope import Facts, Scope, User, current, entered, with_facts
 from .tool import governed
 
 if TYPE_CHECKING:
@@ -104,9 +104,8 @@ class Nethical:
         with entered(current().nested(user, session, facts, delegated)):
             yield
 
-    def _session(self) -> str | None:
-        """Return the current session. Users never share the client's default session."""
-        scope = current()
+    def _session(self, scope: Scope) -> str | None:
+        """Return a scope's session. Users never share the client's default session."""
         return scope.session or (None if scope.user else self.session)
 
     @property
@@ -131,9 +130,10 @@ class Nethical:
         if self.agent:
             own["agent"] = self.agent
         merged: Options = {**own, **with_facts(name, args, options)}
-        if session := options.get("session") or self._session():
+        scope = current().for_action(options)
+        if session := options.get("session") or self._session(scope):
             merged["session"] = session
-        request = current().added_to(action(self.tenant, name, args, **merged))
+        request = scope.added_to(action(self.tenant, name, args, **merged))
         return self._decided("/v1/decisions", request | {"options": {"deadline_ms": self._node_wait_ms}})
 
     def action(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Permit:
@@ -191,7 +191,7 @@ class Nethical:
 
     def _observed(self, source: str, content: Any, session: str | None, more: Mapping[str, Any]) -> Decision:
         about = ({"tenant": self.tenant} if self.tenant else {}) | {
-            "agent_id": self.name(), "source": source, "session": session or self._session() or "", **more,
+            "agent_id": self.name(), "source": source, "session": session or self._session(current()) or "", **more,
         }  # fmt: skip
         request = about | {"request_id": new_id(), "content": plain(content, "content")}
         return self._decided("/v1/observations", current().added_to(request))

@@ -55,13 +55,21 @@ class Scope:
             inner = replace(inner, facts=facts if callable(facts) else _json_object(facts, "`facts`"))
         return replace(inner, session=session or inner.session)
 
+    def for_action(self, options: Options) -> Scope:
+        """Return the scope of an action. If the action names a different user, it gets no session or facts."""
+        user = (options.get("context") or {}).get("user")
+        user_id = user.get("id") if isinstance(user, Mapping) else user
+        if user_id is None or self.user_id in (None, user_id):
+            return self
+        return replace(self, user=user, session=None, facts=None)
+
     def added_to(self, request: dict[str, Any]) -> dict[str, Any]:
         """Add the user and the sub-agent to a request's context. The request's own values take precedence."""
         context = dict(request.get("context") or {})
         own = context.get("user")
         if self.user and own is None:
             context["user"] = self.user
-        elif self.user and isinstance(own, Mapping) and own.get("id", self.user_id) == self.user_id:
+        elif self.user and isinstance(own, Mapping):
             attributes = self.user if isinstance(self.user, Mapping) else {"id": self.user}
             context["user"] = {**attributes, **own}
         if self.sub_agent:
@@ -124,7 +132,7 @@ async def awith_facts(tool: str, args: Mapping[str, Any] | None, options: Option
 
 def _applicable_facts(options: Options) -> Facts | None:
     """Return the scope's facts, unless the action has its own. A callback does not apply to model calls."""
-    facts = current().facts
+    facts = current().for_action(options).facts
     if "facts" in (options.get("context") or {}) or (callable(facts) and options.get("kind") == "model_call"):
         return None
     return facts

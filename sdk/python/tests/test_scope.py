@@ -29,9 +29,10 @@ def test_decisions_and_observations_name_the_user_and_session() -> None:
 def test_an_action_keeps_its_context_and_gets_no_attributes_of_another_user() -> None:
     with FakeNode(allows) as node, node.guard().scope(user={"id": "mia", "tier": 1}):
         node.guard().decide("refund", context={"user": {"role": "clerk"}, "data_subject": "ann"})
-        node.guard().decide("refund", context={"user": {"id": "eve"}})
+        with node.guard().scope(session="s", facts={"identified": True}):
+            node.guard().decide("refund", context={"user": {"id": "eve"}})
     assert node.requests[0]["context"] == {"user": {"id": "mia", "tier": 1, "role": "clerk"}, "data_subject": "ann"}
-    assert node.requests[1]["context"] == {"user": {"id": "eve"}}
+    assert node.requests[1]["context"] == {"user": {"id": "eve"}} and "session" not in node.requests[1]
 
 
 def test_nested_scopes_inherit_unless_the_user_differs() -> None:
