@@ -5,7 +5,8 @@ import { checked, Denied, isStillPending, read, repeated, Unreadable, type Decis
 import { Misconfigured, NethicalError, Refused, ToolFailed, Withheld } from "./errors.js";
 import { connection, type Connection } from "./profile.js";
 import { action, announced, checkName, isData, newId, plain, replaced, reserve, resultContext } from "./request.js";
-import { withUser, type Call, type Options } from "./request.js";
+import type { Call, Options } from "./request.js";
+import { childScope, inScope, nested, withScope, type Scope } from "./scope.js";
 
 declare const process: { env: Record<string, string | undefined> };
 
@@ -25,7 +26,7 @@ export interface Settings {
   tenant?: string | undefined;
   /** The agent's name. Defaults to `NETHICAL_AGENT`. */
   agent?: string | undefined;
-  /** The id of the agent's task or conversation. */
+  /** The session of a program that has only one conversation. Tool adapters ignore it: use `scope` with those. */
   session?: string | undefined;
   /** The API key. Defaults to `NETHICAL_TOKEN`. */
   key?: string | undefined;
@@ -71,9 +72,6 @@ export interface Permit<A extends object> {
 /** A client for a Nethical cluster. Its methods return only if the action is allowed, and throw otherwise. */
 export class Nethical {
   readonly agent: string | undefined;
-  readonly session: string | undefined;
-  /** The end user on whose behalf the agent acts. See `forUser`. */
-  readonly user: string | undefined;
   readonly ttlSeconds: number;
   /** What is known about the API key's permissions. It is shared with the client's copies. */
   shared = { areCostsRefused: false };
@@ -90,34 +88,28 @@ export class Nethical {
     // The tenant can be omitted if there is an API key, because the key identifies its tenant.
     if (!this.#tenant && !key) throw new Misconfigured("no tenant: pass `tenant` or set NETHICAL_TENANT");
     this.agent = settings.agent ?? process.env.NETHICAL_AGENT;
-    this.session = settings.session;
     this.ttlSeconds = settings.ttlSeconds ?? 600;
     // Copies of this client reuse these values instead of reading the profile again.
     this.#settings = { ...settings, endpoints, key, tenant };
   }
 
-  /** Returns a copy of this client for another agent or session. The copy shares this client's nodes. */
-  forAgent(agent: string, session: string | undefined = this.session): Nethical {
-    return this.#copy(agent, session, this.user);
+  /** Returns a copy of this client for another agent. The copy shares this client's nodes. */
+  forAgent(agent: string): Nethical {
+    return Object.assign(new Nethical({ ...this.#settings, agent }, this.#cluster), { shared: this.shared });
   }
 
   /**
-   * Returns a copy of this client that acts for the end user with the id `user`, for budgets and erasure.
+   * Runs `code` for one user and conversation, and returns its result.
    *
-   * The copy sets `context.user` in all of its decisions and observations, including those of its adapters. It
-   * shares this client's nodes and does not change this client, so create one per request. Throws
-   * `Misconfigured` unless `user` is a non-empty string.
+   * The scope applies to every call that `code` starts, through any client, tool or adapter. A nested scope inherits
+   * the fields that it omits, unless it is for a different user. Throws `Misconfigured` for a malformed field.
    */
-  forUser(user: string): Nethical {
-    if (!user || typeof user !== "string") {
-      throw new Misconfigured(`the user's id must be a non-empty string, not ${JSON.stringify(user)}`);
+  scope<R>(scope: Scope, code: () => R): R {
+    if (!scope || typeof scope !== "object" || typeof code !== "function") {
+      throw new Misconfigured("expected an object and a function: call guard.scope({ user, session }, () => …)");
     }
-    return this.#copy(this.agent, this.session, user);
-  }
-
-  #copy(agent: string | undefined, session: string | undefined, user: string | undefined): Nethical {
-    const copy = new Nethical({ ...this.#settings, agent, session }, this.#cluster);
-    return Object.assign(copy, { shared: this.shared, user });
+    for (const name of Object.keys(scope)) checkName("scope field", name, ["user", "session", "facts"]);
+    return inScope(childScope(scope), code);
   }
 
   /** Returns the agent's name. Throws `Misconfigured` if no agent is configured. */
@@ -132,12 +124,10 @@ export class Nethical {
    * If the action requires approval, waits up to `approvalWaitMs` for a person to approve it.
    */
   async authorize(name: string, args: object = {}, options: Options = {}): Promise<Decision> {
-    const own = { agent: this.agent, session: this.session };
-    const given = Object.entries(options).filter(([, value]) => value !== undefined);
-    const request = action(this.#tenant, name, args, { ...own, ...Object.fromEntries(given) });
+    const request = action(this.#tenant, name, args, { ...options, agent: options.agent ?? this.agent });
     // The node's deadline is 90% of the attempt timeout, so that it responds before the client tries another node.
     request.options = { deadline_ms: Math.max(1, Math.floor(this.#cluster.attemptMs * 0.9)) };
-    const decision = await this.#decided("/v1/decisions", withUser(request, this.user));
+    const decision = await this.#decided("/v1/decisions", await withScope(request, this.#settings.session));
     const waitMs = this.#settings.approvalWaitMs ?? 0;
     return decision.approval && waitMs > 0 ? this.waitForApproval(decision, waitMs) : checked(decision);
   }
@@ -183,12 +173,13 @@ export class Nethical {
     const decision = await this.start(name, args, options);
     let used: Record<string, number> | undefined = {};
     try {
-      return await code({
+      const permit: Permit<A> = {
         args: replaced(args, decision.request.args, decision.args),
         decision,
         used: (amounts) => void (used = amounts),
         unused: () => void (used = undefined),
-      });
+      };
+      return await nested(() => code(permit));
     } finally {
       await this.finish(decision, used);
     }
@@ -239,7 +230,7 @@ export class Nethical {
   async observe(
     source: string,
     content: unknown,
-    { user = false, session = this.session }: { user?: boolean; session?: string | undefined } = {},
+    { user = false, session }: { user?: boolean; session?: string | undefined } = {},
   ): Promise<void> {
     await this.#observed(source, content, { user, session, canReplace: false });
   }
@@ -253,8 +244,8 @@ export class Nethical {
     const { user, session, canReplace, context } = how;
     const about = { tenant: this.#tenant, agent_id: this.name(), source, from: user ? "user" : "external" };
     const sent = plain(content, "content") ?? "";
-    const request = { ...about, session: session ?? "", context, request_id: newId(), content: sent };
-    const decision = checked(await this.#decided("/v1/observations", withUser(request, this.user)));
+    const request = { ...about, session, context, request_id: newId(), content: sent };
+    const decision = checked(await this.#decided("/v1/observations", await withScope(request, this.#settings.session)));
     if (decision.answer.transform === undefined) return content;
     if (canReplace && isData(content) && "content" in decision.args) {
       const { notice } = decision.answer.transform as Json;
@@ -265,7 +256,7 @@ export class Nethical {
   }
 
   /** Submits a tool's result for inspection. Throws `Withheld` unless the agent may read it unchanged. */
-  async checkResult(tool: string, result: unknown, session = this.session, call: Call = {}): Promise<void> {
+  async checkResult(tool: string, result: unknown, session?: string, call: Call = {}): Promise<void> {
     try {
       await this.#observed(tool, result, { user: false, session, canReplace: false, context: resultContext(call) });
     } catch (error) {
@@ -280,7 +271,7 @@ export class Nethical {
    * agent may not read the result, if the result is larger than 3 MiB, or if it needs redaction but is not
    * plain JSON data.
    */
-  async filterResult<R>(tool: string, result: R, session = this.session, call: Call = {}): Promise<R> {
+  async filterResult<R>(tool: string, result: R, session?: string, call: Call = {}): Promise<R> {
     try {
       const context = resultContext(call);
       return (await this.#observed(tool, result, { user: false, session, canReplace: true, context })) as R;
@@ -295,7 +286,7 @@ export class Nethical {
    * Returns normally if the caller may rethrow the original. Throws `ToolFailed` if the message had to be
    * redacted, and `Withheld` if the agent may not read it.
    */
-  async checkError(tool: string, error: unknown, session = this.session, { args }: Call = {}): Promise<void> {
+  async checkError(tool: string, error: unknown, session?: string, { args }: Call = {}): Promise<void> {
     if (error instanceof NethicalError) return;
     const text = isData(error) && typeof error !== "string" ? JSON.stringify(error) : String(error);
     const shown = await this.filterResult(tool, text, session, { args, failed: true });

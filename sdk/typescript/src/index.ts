@@ -9,3 +9,4 @@ export { governServer } from "./mcp.js";
 export { governAgent, governProvider } from "./openai.js";
 export { governClient } from "./providers.js";
 export { reserve, type Call, type Options } from "./request.js";
+export type { Facts, Scope, User } from "./scope.js";

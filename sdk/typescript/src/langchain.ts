@@ -4,6 +4,7 @@ import type { Nethical } from "./client.js";
 import { isObject, type Json } from "./decision.js";
 import { NethicalError } from "./errors.js";
 import { announced } from "./request.js";
+import { currentScope } from "./scope.js";
 import { member, ModelCall, UNNAMED } from "./spend.js";
 import type { Usage } from "./usage.js";
 
@@ -51,16 +52,16 @@ export function langchainMiddleware<M>(
   ToolMessage: new (fields: ToolMessageFields) => M,
   { observe = true }: { observe?: boolean } = {},
 ) {
-  const agent = guard.name();
+  guard.name();
   return {
     name: "nethical",
     // `any` is needed because LangChain's request types depend on the type of the agent's state.
     // eslint-disable-next-line @typescript-eslint/no-explicit-any
     wrapToolCall: async (request: any, handler: (request: any) => any): Promise<any> => {
       const { toolCall: call, runtime } = request as Request;
-      const client = guard.forAgent(agent, session(runtime) ?? guard.session);
+      const thread = currentScope().session ?? session(runtime);
       try {
-        const decision = await client.start(call.name, call.args);
+        const decision = await guard.start(call.name, call.args, { session: thread });
         const { args } = decision;
         let result: unknown;
         try {
@@ -68,14 +69,14 @@ export function langchainMiddleware<M>(
         } catch (error) {
           // LangGraph throws such errors to interrupt a run, so they are not tool failures.
           const isInterrupt = isObject(error) && error.is_bubble_up === true;
-          if (observe && !isInterrupt) await client.checkError(call.name, error, undefined, { args });
+          if (observe && !isInterrupt) await guard.checkError(call.name, error, thread, { args });
           throw error;
         } finally {
-          await client.finish(decision, {});
+          await guard.finish(decision, {});
         }
         if (!observe) return result;
         const failed = isObject(result) && result.status === "error";
-        return replaced(result, await client.filterResult(call.name, shown(result), undefined, { args, failed }));
+        return replaced(result, await guard.filterResult(call.name, shown(result), thread, { args, failed }));
       } catch (error) {
         if (!(error instanceof NethicalError) || error.endsRun) throw error;
         return new ToolMessage({
@@ -88,8 +89,8 @@ export function langchainMiddleware<M>(
     },
     // eslint-disable-next-line @typescript-eslint/no-explicit-any
     wrapModelCall: async (request: any, handler: (request: any) => any): Promise<any> => {
-      const client = guard.forAgent(agent, session(request.runtime) ?? guard.session);
-      const call = await modelCall(client, request as ModelRequest);
+      const scope = { session: currentScope().session ?? session(request.runtime) };
+      const call = await guard.scope(scope, () => modelCall(guard, request as ModelRequest));
       const response: unknown = await call.attempt(() => handler(request));
       // For structured output, the usage is in the response's `messages`.
       const messages = [response, member(response, "messages")].flat().filter(isObject);

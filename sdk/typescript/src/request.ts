@@ -77,14 +77,6 @@ export function action(tenant: string | undefined, name: string, args: object, o
   return { ...request, args: shown };
 }
 
-/** Sets `context.user` in a request, unless it already identifies a user. The user's other attributes are kept. */
-export function withUser(request: Json, user: string | undefined): Json {
-  const context = isObject(request.context) ? request.context : {};
-  const given = context.user ?? undefined;
-  if (user === undefined || !(given === undefined || isObject(given))) return request;
-  return { ...request, context: { ...context, user: given ? { ...given, id: given.id ?? user } : user } };
-}
-
 /** Throws `Misconfigured` for an unknown name, and lists the known names. */
 export function checkName(what: string, name: string, known: readonly string[]): void {
   if (known.includes(name)) return;
@@ -107,7 +99,8 @@ export function plain(value: unknown, name: string): unknown {
   throw new Misconfigured(`cannot inspect ${name}, whose value is ${String(value)}: pass JSON data`);
 }
 
-function isRecord(value: object): boolean {
+/** Returns true for a plain object, as opposed to an instance of a class. */
+export function isRecord(value: object): boolean {
   const prototype: unknown = Object.getPrototypeOf(value);
   return prototype === Object.prototype || prototype === null;
 }

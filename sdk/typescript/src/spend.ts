@@ -11,6 +11,7 @@ import { isObject, type Decision, type Json } from "./decision.js";
 import { NethicalError, Refused } from "./errors.js";
 import { estimate, type Estimate } from "./estimate.js";
 import { reserve } from "./request.js";
+import { currentScope, inScope, userId } from "./scope.js";
 import { Usage } from "./usage.js";
 
 /**
@@ -39,6 +40,7 @@ export class ModelCall {
   private constructor(
     private readonly guard: Nethical,
     private readonly model: string,
+    private readonly user: string | undefined,
     private decision: Decision | undefined,
     /** The adapter records the response here. */
     readonly usage: Usage,
@@ -51,18 +53,18 @@ export class ModelCall {
    * It is replaced if only this call knows the model or the user. `request` contains the call's parameters,
    * named as in the OpenAI or Anthropic API.
    */
-  static async begin(given: Nethical, model: string, request: Json, hasOutput = true): Promise<ModelCall> {
+  static async begin(guard: Nethical, model: string, request: Json, hasOutput = true): Promise<ModelCall> {
     const around = outer.getStore();
-    const user = given.user ?? around?.guard.user ?? endUser(request);
-    const guard = user === undefined ? given : given.forUser(user);
+    const scope = currentScope();
+    const user = userId(scope.user) ?? around?.user ?? endUser(request);
     const expected = estimate(request, hasOutput);
 
     const isSameCall = around?.model.split("/").at(-1) === model.split("/").at(-1);
     let decision: Decision | undefined;
-    if (isSameCall && around?.guard.user === user) decision = around?.take();
+    if (isSameCall && around?.user === user) decision = around?.take();
     else if (isSameCall || around?.model.startsWith(UNNAMED)) await around?.release();
-    decision ??= await authorize(guard, model, expected);
-    return new ModelCall(guard, model, decision, new Usage(expected, request.service_tier));
+    decision ??= await inScope(user ? { user, ...scope } : scope, () => authorize(guard, model, expected));
+    return new ModelCall(guard, model, user, decision, new Usage(expected, request.service_tier));
   }
 
   /** Returns the call whose `attempt` is running the current code, if any. */

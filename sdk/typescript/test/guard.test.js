@@ -166,7 +166,7 @@ test("settings come from the environment", async (t) => {
   const settings = { ENDPOINT: `${node.url},`, TENANT: "t", AGENT: "a", TOKEN: "nth_x" };
   for (const [name, value] of Object.entries(settings)) process.env[`NETHICAL_${name}`] = value;
   t.after(() => Object.keys(settings).forEach((name) => delete process.env[`NETHICAL_${name}`]));
-  await new Nethical().forAgent("b", "s").authorize("look");
+  await new Nethical({ session: "s" }).forAgent("b").authorize("look");
   const [{ tenant, agent_id: agent, session }] = node.requests;
   assert.deepEqual([node.keys, tenant, agent, session], [["Bearer nth_x"], "t", "b", "s"]);
   delete process.env.NETHICAL_TENANT;

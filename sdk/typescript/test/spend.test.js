@@ -124,14 +124,17 @@ spends("rejected usage is logged and replaced with an estimate", async (node, { 
   assert.match(logged.mock.calls[0].arguments[0], /rejected, so an estimate is settled: it is malformed-request/);
 });
 
-spends("the request names the user unless the client does", async (node, { settings }) => {
-  for (const guard of [node.guard(), node.guard().forUser("mia")]) {
+spends("the request names the user unless the scope does", async (node, { settings }) => {
+  const guard = node.guard();
+  const callModels = async () => {
     const client = await wrapped(guard, settings);
     await client.chat.completions.create(asking("hi", { user: "ann" }));
     await client.responses.create({ model: "m-1", input: "hi", safety_identifier: "bo" });
     const { messages } = await wrapped(guard, settings, "@anthropic-ai/sdk");
     await messages.create(asking("hi", { metadata: { user_id: "cy" } }));
-  }
+  };
+  await callModels();
+  await guard.scope({ user: "mia" }, callModels);
   const users = node.modelCalls().map(({ context }) => context.user);
   assert.deepEqual(users, ["ann", "bo", "cy", "mia", "mia", "mia"]);
 });

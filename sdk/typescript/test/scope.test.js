@@ -1,0 +1,74 @@
+/** Tests that the request scope reaches every call inside it, and no other call. */
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Misconfigured } from "../dist/index.js";
+import { allows, fakeNode } from "./fake.js";
+
+const scopes = (name, code) =>
+  test(name, async (t) => {
+    const node = await fakeNode(t, allows);
+    const sent = () => node.requests.map(({ session, context }) => [context?.user, session, context?.facts]);
+    await code(node.guard({ session: "default" }), sent);
+  });
+const MIA = { user: "mia", session: "s", facts: { tier: 1 } };
+
+scopes("decisions and observations carry the scope", async (guard, sent) => {
+  const refund = guard.forAgent("clerk").tool("refund", () => "done", { observe: true });
+  await guard.scope(MIA, async () => {
+    await refund({});
+    await guard.observe("prompt", "hello", { user: true });
+    await guard.authorize("refund", {}, { session: "t", context: { user: { role: "clerk" }, facts: { paid: true } } });
+  });
+  const overridden = [{ id: "mia", role: "clerk" }, "t", { tier: 1, paid: true }];
+  assert.deepEqual(sent(), [...Array(3).fill(Object.values(MIA)), overridden]);
+});
+
+scopes("concurrent scopes are independent", async (guard, sent) => {
+  const look = guard.tool("look", () => {});
+  const facts = async (tool, { id }) => ({ [tool]: id });
+  const serve = (id) => guard.scope({ user: id, session: id, facts }, () => sleep(1).then(() => look({ id })));
+  await Promise.all([..."abc"].map(serve));
+  await look({});
+  const expected = [..."abc"].map((id) => [id, id, { look: id }]);
+  assert.deepEqual(sent().sort(), [[undefined, "default", undefined], ...expected]);
+});
+
+scopes("a nested scope inherits unless it is for another user", async (guard, sent) => {
+  const verified = { id: "mia", verified: true };
+  await guard.scope(MIA, async () => {
+    for (const user of [verified, "eve"]) await guard.scope({ user }, () => guard.authorize("look"));
+    await guard.authorize("look", {}, { context: { user: "eve" } });
+  });
+  assert.deepEqual(sent(), [[verified, "s", MIA.facts], ...Array(2).fill(["eve", undefined, undefined])]);
+});
+
+scopes("a generator keeps its scope", async (guard, sent) => {
+  const steps = guard.scope(MIA, async function* () {
+    yield guard.authorize("look");
+  });
+  await guard.scope({ user: "eve" }, () => steps.next());
+  assert.deepEqual(sent(), [Object.values(MIA)]);
+});
+
+scopes("the facts callback runs only for tool calls, and may use a guarded function", async (guard) => {
+  const asked = [];
+  const lookup = guard.tool("lookup", () => ({}));
+  const facts = (tool) => (asked.push(tool) > 3 ? {} : lookup({}));
+  await guard.scope({ facts }, async () => {
+    await guard.tool("refund", () => "done", { observe: true })({});
+    await guard.authorize("m-1", {}, { kind: "model_call" });
+  });
+  assert.deepEqual(asked, ["refund"]);
+});
+
+scopes("a malformed scope stops the tool", async (guard, sent) => {
+  const refund = guard.tool("refund", () => assert.fail("the tool ran"));
+  const users = ["", undefined, 7, {}, { id: 7 }, { id: "mia", age: NaN }].map((user) => ({ user }));
+  const facts = [[], null, { owner: Promise.resolve() }, () => {}, () => Promise.reject(new Error("down"))];
+  for (const scope of [...users, ...facts.map((facts) => ({ facts })), { session: "" }, { usr: "mia" }, undefined]) {
+    await assert.rejects(async () => guard.scope(scope, () => refund({})), Misconfigured);
+  }
+  assert.deepEqual(sent(), []);
+});
