@@ -1,8 +1,11 @@
 /** Wrappers for the Vercel AI SDK that authorize every tool call and model call before it runs. */
 
+import { afterLast, partsOf, reportUserMessages, ToolGate, type AdapterOptions } from "./adapter.js";
 import type { Nethical } from "./client.js";
 import { isObject, type Json } from "./decision.js";
 import { Misconfigured, NethicalError } from "./errors.js";
+import { replaced } from "./request.js";
+import { nested } from "./scope.js";
 import { member, ModelCall, overridden } from "./spend.js";
 import type { Usage } from "./usage.js";
 
@@ -10,36 +13,100 @@ import type { Usage } from "./usage.js";
 interface AiTool {
   // eslint-disable-next-line @typescript-eslint/no-explicit-any
   execute?: ((input: any, options: any) => any) | undefined;
+  needsApproval?: unknown;
+}
+interface CallOptions {
+  toolCallId: string;
+  /** The conversation so far. All tool calls of one step receive the same array. */
+  messages: Json[];
 }
 
 /**
  * Adds authorization to a set of tools: `generateText({ tools: governTools(guard, { refund }) })`.
  *
- * Denials are returned to the model. Throws `Misconfigured` for a tool without an `execute` function, which
- * runs outside this process, unless it is listed in `ungoverned`.
+ * Denials are returned to the model, and an escalation ends the run with a `tool-approval-request`. Throws
+ * `Misconfigured` for a tool without an `execute` function, which runs outside this process, unless it is listed in
+ * `ungoverned`.
  */
 export function governTools<T extends Record<string, AiTool>>(
   guard: Nethical,
   tools: T,
-  { observe = true, ungoverned = [] as string[] } = {},
+  {
+    observe = true,
+    reportPrompts = observe,
+    onPause,
+    ungoverned = [],
+  }: AdapterOptions & { ungoverned?: string[] } = {},
 ): T {
+  const gate = new ToolGate(guard, onPause);
   const governed = Object.entries(tools).map(([name, tool]) => {
     const execute = tool.execute;
     if (!execute) {
       if (ungoverned.includes(name)) return [name, tool];
       throw new Misconfigured(`tool ${name} cannot be intercepted: remove it, or pass ungoverned: ["${name}"]`);
     }
-    const call = async (input: object, options: unknown): Promise<unknown> => {
-      try {
-        return await guard.tool(name, (args: object) => execute.call(tool, args, options), { observe })(input ?? {});
-      } catch (error) {
-        if (!(error instanceof NethicalError) || error.endsRun) throw error;
-        return error.message;
-      }
+
+    const needsApproval = async (input: object, options: CallOptions): Promise<boolean> => {
+      // The AI SDK drops a resumed call unless it still needs approval. The cluster decides it in `run`.
+      if (isResumed(options)) return true;
+      if (reportPrompts) await reportStep(guard, options.messages, tools);
+      const own = tool.needsApproval;
+      if (typeof own === "function" ? await own.call(tool, input, options) : own) return true;
+      return gate.needsApproval(options.messages, { id: options.toolCallId, name, args: input ?? {} });
     };
-    return [name, { ...tool, execute: call }];
+
+    const run = async (input: object, options: CallOptions): Promise<unknown> => {
+      const decision = await gate.start(options.messages, { id: options.toolCallId, name, args: input });
+      const call = { args: decision.args };
+      let result: unknown;
+      try {
+        const args = replaced(input, decision.request.args, decision.args);
+        result = await nested(() => finalResult(execute.call(tool, args, options)));
+      } catch (error) {
+        if (observe) await guard.checkError(name, error, undefined, call);
+        throw error;
+      } finally {
+        await guard.finish(decision, {});
+      }
+      return observe ? guard.filterResult(name, result, undefined, call) : result;
+    };
+    const runForModel = (input: object, options: CallOptions) => run(input ?? {}, options).catch(messageForModel);
+    return [name, { ...tool, needsApproval, execute: runForModel }];
   });
   return Object.fromEntries(governed) as T;
+}
+
+function messageForModel(error: unknown): string {
+  if (!(error instanceof NethicalError) || error.endsRun) throw error;
+  return error.message;
+}
+
+/** Returns a tool's result. For a generator, that is its last value, which is the only one that the model reads. */
+async function finalResult(result: unknown): Promise<unknown> {
+  if (!isObject(result) || !(Symbol.asyncIterator in result)) return result;
+  let last: unknown;
+  for await (const value of result as AsyncIterable<unknown>) last = value;
+  return last;
+}
+
+/** Returns true if the last message answers an approval request for this call. */
+function isResumed({ toolCallId, messages }: CallOptions): boolean {
+  const answered = partsOf(messages.at(-1)?.content, "tool-approval-response").map((part) => part.approvalId);
+  const requests = messages.flatMap(({ content }) => partsOf(content, "tool-approval-request"));
+  return requests.some((part) => part.toolCallId === toolCallId && answered.includes(part.approvalId));
+}
+
+/** The report of each step, which its parallel tool calls share. */
+const reports = new WeakMap<Json[], Promise<void>>();
+
+/** Reports the user messages since the last call to one of `tools`. That call has reported the earlier ones. */
+function reportStep(guard: Nethical, messages: Json[], tools: Record<string, AiTool>): Promise<void> {
+  const callsTool = ({ content }: Json) =>
+    partsOf(content, "tool-call").some((part) => tools[String(part.toolName)]?.execute);
+  const unreported = afterLast(messages, callsTool).filter(({ role }) => role === "user");
+  const report = reports.get(messages) ?? reportUserMessages(guard, unreported);
+  reports.set(messages, report);
+  return report;
 }
 
 /** A language model or an embedding model. Each kind implements only some of these methods. */

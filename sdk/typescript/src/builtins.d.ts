@@ -2,9 +2,14 @@
 
 declare module "node:async_hooks" {
   export class AsyncLocalStorage<T> {
+    enterWith(store: T): void;
     getStore(): T | undefined;
     run<R>(store: T, code: () => R): R;
   }
+}
+
+declare module "node:crypto" {
+  export function createHash(algorithm: "sha256"): { update(text: string): { digest(encoding: "hex"): string } };
 }
 
 declare module "node:fs" {

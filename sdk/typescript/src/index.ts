@@ -1,5 +1,6 @@
 /** Client library for Nethical, which authorizes the actions of AI agents before they run. */
 
+export type { AdapterOptions, Pause } from "./adapter.js";
 export { governModel, governTools } from "./ai.js";
 export { Nethical, type Permit, type Settings } from "./client.js";
 export { AgentTerminated, Denied, NeedsApproval, type Decision } from "./decision.js";

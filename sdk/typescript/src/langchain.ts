@@ -1,10 +1,12 @@
 /** Middleware for LangChain 1 that authorizes every tool call and model call before it runs. */
 
+import { afterLast, frameworkScope, frameworkStore, pauseFor, reportUserMessages, requireSession } from "./adapter.js";
+import type { AdapterOptions } from "./adapter.js";
 import type { Nethical } from "./client.js";
-import { isObject, type Json } from "./decision.js";
+import { isObject, NeedsApproval, type Decision, type Json } from "./decision.js";
 import { NethicalError } from "./errors.js";
 import { announced } from "./request.js";
-import { currentScope } from "./scope.js";
+import { inScope, nested, type ActiveScope } from "./scope.js";
 import { member, ModelCall, UNNAMED } from "./spend.js";
 import type { Usage } from "./usage.js";
 
@@ -45,62 +47,96 @@ interface ModelRequest {
  *
  * Pass your program's own `ToolMessage` class, because LangChain does not recognize messages from another
  * copy of the library. Denials are returned to the model as tool errors. Errors that the model cannot
- * recover from end the run.
+ * recover from end the run. If the agent has a checkpointer, an escalation interrupts the run with a `Pause`.
  */
 export function langchainMiddleware<M>(
   guard: Nethical,
   ToolMessage: new (fields: ToolMessageFields) => M,
-  { observe = true }: { observe?: boolean } = {},
+  { observe = true, reportPrompts = observe, onPause }: AdapterOptions = {},
 ) {
   guard.name();
+  const callTool = async (request: Request, handler: (request: Request) => unknown): Promise<unknown> => {
+    const call = request.toolCall;
+    try {
+      const decision = await startOrInterrupt(guard, request, onPause);
+      const { args } = decision;
+      let result: unknown;
+      try {
+        result = await nested(() => handler({ ...request, toolCall: { ...call, args } }));
+      } catch (error) {
+        // LangGraph throws such errors to interrupt a run, so they are not tool failures.
+        const isInterrupt = isObject(error) && error.is_bubble_up === true;
+        if (observe && !isInterrupt) await guard.checkError(call.name, error, undefined, { args });
+        throw error;
+      } finally {
+        await guard.finish(decision, {});
+      }
+      if (!observe) return result;
+      const failed = isObject(result) && result.status === "error";
+      return replaced(result, await guard.filterResult(call.name, shown(result), undefined, { args, failed }));
+    } catch (error) {
+      if (!(error instanceof NethicalError) || error.endsRun) throw error;
+      return new ToolMessage({
+        content: error.message,
+        tool_call_id: call.id ?? "",
+        name: call.name,
+        status: "error",
+      });
+    }
+  };
+  const callModel = async (request: ModelRequest, handler: (request: ModelRequest) => unknown): Promise<unknown> => {
+    const call = await modelCall(guard, request);
+    const response: unknown = await call.attempt(() => handler(request));
+    // For structured output, the usage is in the response's `messages`.
+    const messages = [response, member(response, "messages")].flat().filter(isObject);
+    const answer = messages.find((message) => message.usage_metadata) ?? messages[0];
+    record(call.usage, answer);
+    call.isFree ||= answer !== undefined && cachedAnswers.has(answer);
+    await call.end();
+    return response;
+  };
+  // `any` is needed because LangChain's request types depend on the type of the agent's state.
+  /* eslint-disable @typescript-eslint/no-explicit-any */
   return {
     name: "nethical",
-    // `any` is needed because LangChain's request types depend on the type of the agent's state.
-    // eslint-disable-next-line @typescript-eslint/no-explicit-any
-    wrapToolCall: async (request: any, handler: (request: any) => any): Promise<any> => {
-      const { toolCall: call, runtime } = request as Request;
-      const thread = currentScope().session ?? session(runtime);
-      try {
-        const decision = await guard.start(call.name, call.args, { session: thread });
-        const { args } = decision;
-        let result: unknown;
-        try {
-          result = await handler({ ...request, toolCall: { ...call, args } });
-        } catch (error) {
-          // LangGraph throws such errors to interrupt a run, so they are not tool failures.
-          const isInterrupt = isObject(error) && error.is_bubble_up === true;
-          if (observe && !isInterrupt) await guard.checkError(call.name, error, thread, { args });
-          throw error;
-        } finally {
-          await guard.finish(decision, {});
-        }
-        if (!observe) return result;
-        const failed = isObject(result) && result.status === "error";
-        return replaced(result, await guard.filterResult(call.name, shown(result), thread, { args, failed }));
-      } catch (error) {
-        if (!(error instanceof NethicalError) || error.endsRun) throw error;
-        return new ToolMessage({
-          content: error.message,
-          tool_call_id: call.id ?? "",
-          name: call.name,
-          status: "error",
-        });
-      }
+    beforeAgent: async (state: any, runtime: unknown): Promise<undefined> => {
+      // The input of a subgraph may have been written by another node's model.
+      const isSubgraph = String(configured(runtime, "checkpoint_ns")).includes("|");
+      if (!reportPrompts || isSubgraph) return;
+      await inScope(scopeOf(runtime), () => reportUserMessages(guard, newUserMessages(state.messages)));
     },
-    // eslint-disable-next-line @typescript-eslint/no-explicit-any
-    wrapModelCall: async (request: any, handler: (request: any) => any): Promise<any> => {
-      const scope = { session: currentScope().session ?? session(request.runtime) };
-      const call = await guard.scope(scope, () => modelCall(guard, request as ModelRequest));
-      const response: unknown = await call.attempt(() => handler(request));
-      // For structured output, the usage is in the response's `messages`.
-      const messages = [response, member(response, "messages")].flat().filter(isObject);
-      const answer = messages.find((message) => message.usage_metadata) ?? messages[0];
-      record(call.usage, answer);
-      call.isFree ||= answer !== undefined && cachedAnswers.has(answer);
-      await call.end();
-      return response;
-    },
+    wrapToolCall: (request: any, handler: (request: any) => any): Promise<any> =>
+      inScope(scopeOf(request.runtime), () => callTool(request, handler)),
+    wrapModelCall: (request: any, handler: (request: any) => any): Promise<any> =>
+      inScope(scopeOf(request.runtime), () => callModel(request, handler)),
   };
+  /* eslint-enable @typescript-eslint/no-explicit-any */
+}
+
+/** Decides a tool call. LangGraph runs an interrupted call again from its start, which submits the same action. */
+async function startOrInterrupt(
+  guard: Nethical,
+  { toolCall, runtime }: Request,
+  onPause: AdapterOptions["onPause"],
+): Promise<Decision> {
+  requireSession(toolCall.name, "set configurable.thread_id");
+  try {
+    return await guard.start(toolCall.name, toolCall.args);
+  } catch (error) {
+    const interrupt = member(runtime, "interrupt");
+    const canPause = typeof interrupt === "function" && !!configured(runtime, "__pregel_checkpointer");
+    if (!(error instanceof NeedsApproval) || !canPause) throw error;
+    const pause = pauseFor(error, toolCall.id ?? "");
+    await onPause?.(pause);
+    // `interrupt` returns once for each earlier resume value, and then throws. Those values are not permission.
+    for (;;) interrupt(pause);
+  }
+}
+
+/** Returns the human messages since the model's last turn, except those that middleware wrote, such as summaries. */
+function newUserMessages(messages: Json[]): Json[] {
+  const unanswered = afterLast(messages, ({ type }) => type === "ai");
+  return unanswered.filter((message) => message.type === "human" && !member(message, "additional_kwargs", "lc_source"));
 }
 
 async function modelCall(client: Nethical, request: ModelRequest): Promise<ModelCall> {
@@ -169,11 +205,16 @@ function schema(given: unknown): unknown {
   return typeof convert === "function" ? convert({ target: "draft-07" }) : given;
 }
 
-/** Returns LangGraph's thread id, which is used as the session. */
-function session(runtime: unknown): string | undefined {
-  const config = isObject(runtime) ? (runtime.configurable ?? (runtime.config as Json | undefined)?.configurable) : {};
-  const thread = isObject(config) ? config.thread_id : undefined;
-  return thread === undefined ? undefined : String(thread);
+/** Returns the scope of a step, whose session defaults to LangGraph's thread id. */
+function scopeOf(runtime: unknown): ActiveScope {
+  // The agent's name is only in the running configuration, which middleware does not receive.
+  const extra = member(frameworkStore("ls:tracing_async_local_storage"), "extra") ?? {};
+  const name = member(Reflect.get(extra, Symbol.for("lc:child_config")), "metadata", "lc_agent_name");
+  return frameworkScope(configured(runtime, "thread_id"), name as string | undefined);
+}
+
+function configured(runtime: unknown, key: string): unknown {
+  return member(runtime, "configurable", key) ?? member(runtime, "config", "configurable", key);
 }
 
 /** Returns the content that the model will read from a tool result, which is a message or a command with messages. */

@@ -1,8 +1,13 @@
 /** Authorizes every `tools/call` request to a server that is built with the official MCP SDK. */
 
+import { createHash } from "node:crypto";
+import { frameworkScope, requireSession } from "./adapter.js";
 import type { Nethical } from "./client.js";
 import type { Json } from "./decision.js";
 import { Misconfigured, NethicalError } from "./errors.js";
+import { newId } from "./request.js";
+import { inScope, nested } from "./scope.js";
+import { member } from "./spend.js";
 
 interface Request {
   method: string;
@@ -29,13 +34,16 @@ export function governServer<S extends McpServer>(
   { observe = false }: { observe?: boolean } = {},
 ): S {
   guard.name();
-  const governed = async (request: Request, context: unknown, next: Handler): Promise<unknown> => {
+  const callTool = async (request: Request, context: unknown, next: Handler): Promise<unknown> => {
     const { name: tool = "", arguments: args = {} } = request.params ?? {};
     try {
+      requireSession(tool, "give the transport a sessionIdGenerator");
       const decision = await guard.start(tool, args, { resource: ["mcp_tool", `${name}/${tool}`] });
       let result: Json;
       try {
-        result = await next({ ...request, params: { ...request.params, arguments: decision.args } }, context);
+        result = await nested(() =>
+          next({ ...request, params: { ...request.params, arguments: decision.args } }, context),
+        );
       } catch (error) {
         if (observe) await guard.checkError(tool, error, undefined, { args: decision.args });
         throw error;
@@ -55,12 +63,27 @@ export function governServer<S extends McpServer>(
     }
   };
   const protocol = server.server;
+  const governed: typeof callTool = (request, context, next) =>
+    inScope(frameworkScope(sessionOf(context, protocol.transport)), () => callTool(request, context, next));
   if (typeof protocol.use === "function") {
     protocol.use("tools/call", governed);
     return server;
   }
   wrapRegistration(protocol, governed);
   return server;
+}
+
+/** The sessions of transports that have a single client, such as stdio. */
+const connections = new WeakMap<object, string>();
+
+/** Returns the caller's session. Stateless HTTP has none: an id per request would forget what the caller has read. */
+function sessionOf(context: unknown, transport: object | undefined): string | undefined {
+  const id = member(context, "sessionId");
+  // The id gives access to the MCP session, so the audit trail receives only a hash.
+  if (id) return `mcp-${createHash("sha256").update(String(id)).digest("hex").slice(0, 32)}`;
+  if (!transport || member(context, "requestInfo") || member(context, "http")) return undefined;
+  if (!connections.has(transport)) connections.set(transport, `mcp-${newId()}`);
+  return connections.get(transport);
 }
 
 /** Wraps the `tools/call` handler when it is registered, because version 1 of the MCP SDK has no middleware. */

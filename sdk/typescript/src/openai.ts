@@ -1,9 +1,12 @@
 /** Guardrails for the OpenAI Agents SDK that authorize every tool call and model call before it runs. */
 
+import { afterLast, frameworkScope, frameworkStore, reportUserMessages, ToolGate } from "./adapter.js";
+import type { AdapterOptions } from "./adapter.js";
 import type { Nethical } from "./client.js";
 import { isObject, type Decision, type Json } from "./decision.js";
 import { Misconfigured, NethicalError } from "./errors.js";
 import { plain } from "./request.js";
+import { enterNested, inScope, nested, type ActiveScope } from "./scope.js";
 import { member, ModelCall, overridden, UNNAMED } from "./spend.js";
 import type { Usage } from "./usage.js";
 
@@ -17,6 +20,10 @@ const FAILURE = "An error occurred while running the tool";
 const running = new WeakMap<object, Decision>();
 /** Maps each wrapper to its original model, so that a model that is wrapped twice is metered only once. */
 const originals = new WeakMap<object, Model>();
+/** The original members of each governed tool, and the name of the agent that it belongs to. */
+const governedTools = new WeakMap<Tool, { original: Tool; owner: string | undefined }>();
+/** The wrappers of the agents' own guardrails, so that none is wrapped twice. */
+const nestedGuardrails = new WeakSet<AgentGuardrail>();
 /** True once `governProvider` has been called, or the warning about models specified by name has been printed. */
 let areNamesHandled = false;
 
@@ -24,14 +31,30 @@ interface Outcome {
   behavior: { type: "allow" } | { type: "rejectContent"; message: string };
 }
 interface Call {
-  agent: { name: string };
-  toolCall: { name: string; arguments: string };
+  agent: { name: string | undefined };
+  context: object;
+  toolCall: { callId: string; name: string; arguments: string };
   output?: unknown;
 }
 interface Guardrail {
   type: string;
   name: string;
   run: (call: Call) => Promise<Outcome>;
+}
+interface AgentGuardrail {
+  name: string;
+  runInParallel?: boolean;
+  execute(args: object): Promise<unknown>;
+}
+interface RunContext {
+  isToolApproved(call: { toolName: string; callId: string }): boolean | undefined;
+}
+interface Tool {
+  name: string;
+  invoke(...args: unknown[]): Promise<unknown>;
+  needsApproval(context: RunContext, args: object, callId: string): Promise<boolean>;
+  inputGuardrails?: Guardrail[];
+  outputGuardrails?: Guardrail[];
 }
 interface Model {
   getResponse(request: Json): Promise<Json>;
@@ -40,6 +63,9 @@ interface Model {
 interface Agent {
   name: string;
   model: unknown;
+  inputGuardrails: AgentGuardrail[];
+  outputGuardrails: AgentGuardrail[];
+  getMcpTools(...args: never[]): Promise<unknown[]>;
   // eslint-disable-next-line @typescript-eslint/no-explicit-any
   tools: any[];
   // eslint-disable-next-line @typescript-eslint/no-explicit-any
@@ -55,45 +81,157 @@ interface Agent {
  * such as a hosted tool, unless it is listed in `ungoverned`. An agent that is used as a tool of another
  * agent needs its own call to this function. A model that is specified by name is resolved by the runner,
  * and needs `governProvider`.
+ *
+ * All agents act under the client's agent id, with their own name in `context.sub_agent`. An escalation interrupts
+ * the run. To resume it, run its `RunState` again in the same scope.
  */
 export function governAgent<A extends Agent>(
   guard: Nethical,
   agent: A,
-  { observe = true, ungoverned = [] as string[] } = {},
+  {
+    observe = true,
+    reportPrompts = observe,
+    onPause,
+    ungoverned = [],
+  }: AdapterOptions & { ungoverned?: string[] } = {},
 ): A {
-  const before: Guardrail = { type: "tool_input", name: "nethical", run: (call) => asked(guard, call) };
-  const after: Guardrail = { type: "tool_output", name: "nethical", run: (call) => read(guard, call, observe) };
-  const added = (own: Guardrail[], others: Guardrail[] | undefined): Guardrail[] => [
-    ...own,
-    ...(others ?? []).filter((guardrail) => guardrail.name !== "nethical"),
-  ];
+  guard.name();
+  const gate = new ToolGate(guard, onPause);
+  const before = toolGuardrail("tool_input", (call) => asked(guard, gate, call));
+  const after = toolGuardrail("tool_output", (call) => read(guard, call, observe));
+  const hooks = { gate, before, after };
+
   const waiting: Agent[] = [agent];
   for (const one of waiting) {
-    if (isObject(one.model)) one.model = governed(guard.forAgent(guard.agent ?? one.name), one.model);
+    if (isObject(one.model)) one.model = governed(guard, one.model, { subAgent: one.name });
     else if (!areNamesHandled) warnOfName(one);
-    for (const tool of one.tools) {
-      if (tool.type === "function") {
-        tool.inputGuardrails = added([before], tool.inputGuardrails);
-        tool.outputGuardrails = added([after], tool.outputGuardrails);
-      } else if (!ungoverned.includes(tool.name)) {
-        const way = `remove it, or pass ungoverned: ["${tool.name}"]`;
-        throw new Misconfigured(`tool ${tool.name} cannot be intercepted: ${way}`);
-      }
-    }
-    for (const server of one.mcpServers) {
-      server.toolInputGuardrails = added([before], server.toolInputGuardrails);
-      server.toolOutputGuardrails = added([after], server.toolOutputGuardrails);
-    }
+
+    one.tools = one.tools.map((tool) => {
+      if (tool.type === "function") return governTool(tool, one.name, hooks);
+      if (ungoverned.includes(tool.name)) return tool;
+      const way = `remove it, or pass ungoverned: ["${tool.name}"]`;
+      throw new Misconfigured(`tool ${tool.name} cannot be intercepted: ${way}`);
+    });
+    governMcpTools(one, hooks);
+
+    one.inputGuardrails = others(one.inputGuardrails).map(nestedGuardrail);
+    one.outputGuardrails = one.outputGuardrails.map(nestedGuardrail);
+    if (reportPrompts) one.inputGuardrails.unshift(promptGuardrail(guard, one.name));
+
     const targets = one.handoffs.map((handoff): Agent => handoff.agent ?? handoff);
     waiting.push(...targets.filter((target) => !waiting.includes(target)));
   }
   return agent;
 }
 
-async function asked(guard: Nethical, { agent, toolCall }: Call): Promise<Outcome> {
+/** Returns the scope of a call. Its session defaults to the trace's group id, which exists only if tracing is on. */
+function scopeOf(subAgent: string | undefined): ActiveScope {
+  return frameworkScope(member(frameworkStore("openai.agents.core.asyncLocalStorage"), "trace", "groupId"), subAgent);
+}
+
+/** Returns the application's own guardrails. */
+function others<G extends { name: string }>(guardrails: G[] = []): G[] {
+  return guardrails.filter(({ name }) => name !== "nethical");
+}
+
+function toolGuardrail(type: string, check: Guardrail["run"]): Guardrail {
+  return { type, name: "nethical", run: (call) => inScope(scopeOf(call.agent.name), () => check(call)) };
+}
+
+/** Reports new user messages. The runner calls input guardrails only for new input, not after a handoff or a pause. */
+function promptGuardrail(guard: Nethical, subAgent: string): AgentGuardrail {
+  const execute = async ({ input }: { input: string | Json[] }) => {
+    const items: Json[] = typeof input === "string" ? [{ role: "user", content: input }] : input;
+    const unanswered = afterLast(items, ({ role }) => role === undefined || role === "assistant");
+    const messages = unanswered.filter(({ role }) => role === "user");
+    await inScope(scopeOf(subAgent), () => reportUserMessages(guard, messages));
+    return { tripwireTriggered: false, outputInfo: null };
+  };
+  return { name: "nethical", runInParallel: false, execute };
+}
+
+/** Wraps an application's guardrail, which may run another agent on text that is not a new user message. */
+function nestedGuardrail(guardrail: AgentGuardrail): AgentGuardrail {
+  if (nestedGuardrails.has(guardrail)) return guardrail;
+  const wrapper = { ...guardrail, execute: (args: object) => nested(() => guardrail.execute(args)) };
+  nestedGuardrails.add(wrapper);
+  return wrapper;
+}
+
+interface ToolHooks {
+  gate: ToolGate;
+  before: Guardrail;
+  after: Guardrail;
+}
+
+function governTool(given: Tool, agent: string, hooks: ToolHooks): Tool {
+  const known = governedTools.get(given);
+  const original = known?.original ?? { ...given };
+  let tool = given;
+  let owner: string | undefined = agent;
+  if (known && known.owner !== agent) {
+    // `needsApproval` is not told which agent is acting, so each agent gets a copy of a shared tool. The result of
+    // `asTool` cannot be copied, because `RunState` finds its agent by the tool's identity.
+    if ("on" in given) owner = undefined;
+    else tool = Object.create(Object.getPrototypeOf(given), Object.getOwnPropertyDescriptors(given));
+  }
+  governedTools.set(tool, { original, owner });
+
+  const hasOwnCondition = original.needsApproval.length > 0;
+  if (hasOwnCondition) {
+    // Wrapping `invoke` would detach the schema's defaults and transforms from the arguments of that condition.
+    const run = (call: Call) => {
+      enterNested(scopeOf(call.agent.name));
+      return hooks.before.run(call);
+    };
+    addGuardrails(tool, { ...hooks, before: { ...hooks.before, run } });
+    return tool;
+  }
+
+  // The guardrail must name the same agent as `needsApproval`, or a resumed call would not match its approval.
+  const run = (call: Call) => hooks.before.run({ ...call, agent: { name: owner } });
+  addGuardrails(tool, { ...hooks, before: { ...hooks.before, run } });
+  tool.needsApproval = pauseOnEscalation(original, owner, hooks.gate);
+  tool.invoke = (...args) => inScope(scopeOf(owner), () => nested(() => original.invoke(...args)));
+  return tool;
+}
+
+function governMcpTools(agent: Agent, hooks: ToolHooks): void {
+  // The servers' guardrails also cover clones of the agent, which lose the method below.
+  for (const server of agent.mcpServers) {
+    server.toolInputGuardrails = [hooks.before, ...others(server.toolInputGuardrails)];
+    server.toolOutputGuardrails = [hooks.after, ...others(server.toolOutputGuardrails)];
+  }
+  agent.getMcpTools = async (...args) => {
+    // The Agents SDK creates these tools anew for each turn.
+    const tools: Tool[] = await Object.getPrototypeOf(agent).getMcpTools.apply(agent, args);
+    for (const tool of tools) {
+      addGuardrails(tool, hooks);
+      tool.needsApproval = pauseOnEscalation({ ...tool }, agent.name, hooks.gate);
+    }
+    return tools;
+  };
+}
+
+function addGuardrails(tool: Tool, { before, after }: ToolHooks): void {
+  tool.inputGuardrails = [before, ...others(tool.inputGuardrails)];
+  tool.outputGuardrails = [after, ...others(tool.outputGuardrails)];
+}
+
+function pauseOnEscalation(tool: Tool, subAgent: string | undefined, gate: ToolGate): Tool["needsApproval"] {
+  return async (context, args, id) => {
+    if (await tool.needsApproval(context, args, id)) return true;
+    // A call that the application has approved cannot pause again, so only the guardrail decides it.
+    if (context.isToolApproved({ toolName: tool.name, callId: id })) return false;
+    return inScope(scopeOf(subAgent), () => gate.needsApproval(context, { id, name: tool.name, args }));
+  };
+}
+
+async function asked(guard: Nethical, gate: ToolGate, { context, toolCall }: Call): Promise<Outcome> {
   return outcome(async () => {
     await leave(guard, toolCall);
-    const decision = await guard.forAgent(guard.agent ?? agent.name).start(toolCall.name, argumentsOf(toolCall));
+    const call = { id: toolCall.callId, name: toolCall.name, args: argumentsOf(toolCall) };
+    const decision = await gate.start(context, call);
     running.set(toolCall, decision);
     if (JSON.stringify(decision.args) === JSON.stringify(decision.request.args)) return undefined;
     await leave(guard, toolCall);
@@ -110,13 +248,13 @@ async function leave(guard: Nethical, toolCall: object): Promise<void> {
   if (decision) await guard.finish(decision, {});
 }
 
-async function read(guard: Nethical, { agent, toolCall, output }: Call, observe: boolean): Promise<Outcome> {
+async function read(guard: Nethical, { toolCall, output }: Call, observe: boolean): Promise<Outcome> {
   return outcome(async () => {
     await leave(guard, toolCall);
     if (!observe) return undefined;
     const call = { args: argumentsOf(toolCall), failed: typeof output === "string" && output.startsWith(FAILURE) };
-    const [client, sent] = [guard.forAgent(guard.agent ?? agent.name), plain(output, "output")];
-    const shown = await client.filterResult(toolCall.name, sent, undefined, call);
+    const sent = plain(output, "output");
+    const shown = await guard.filterResult(toolCall.name, sent, undefined, call);
     if (shown === sent) return undefined;
     // Deliver the redacted result as a rejection, whose message the model reads instead of the result.
     return typeof shown === "string" ? shown : JSON.stringify(shown);
@@ -149,7 +287,7 @@ async function outcome(check: () => Promise<string | undefined>): Promise<Outcom
 export function governProvider<P extends { getModel(name?: string): unknown }>(guard: Nethical, provider: P): P {
   guard.name();
   areNamesHandled = true;
-  const getModel = async (name?: string) => governed(guard, (await provider.getModel(name)) as object, name);
+  const getModel = async (name?: string) => governed(guard, (await provider.getModel(name)) as object, { name });
   return overridden(provider, { getModel });
 }
 
@@ -159,7 +297,11 @@ function warnOfName(agent: Agent): void {
   console.warn(`nethical: ${agent.name} specifies its model by name, so model calls are not governed: ${way}`);
 }
 
-function governed(guard: Nethical, given: object, name?: string): Model {
+function governed(
+  guard: Nethical,
+  given: object,
+  { name, subAgent }: { name?: string | undefined; subAgent?: string },
+): Model {
   const model = originals.get(given) ?? (given as Model);
   const known = [member(model, "model"), member(model, "_model"), name].find((one) => one && typeof one === "string");
   const begin = (request: Json) =>
@@ -173,16 +315,18 @@ function governed(guard: Nethical, given: object, name?: string): Model {
     });
   const view = overridden(model, {
     async getResponse(request: Json) {
-      const call = await begin(request);
-      const response = await call.attempt(() => model.getResponse(request));
+      const scope = scopeOf(subAgent);
+      const call = await inScope(scope, () => begin(request));
+      const response = await call.attempt(() => inScope(scope, () => model.getResponse(request)));
       call.usage.read(response.providerData, "openai");
       record(call.usage, response);
       await call.end();
       return response;
     },
     async *getStreamedResponse(request: Json) {
-      const events = model.getStreamedResponse(request)[Symbol.asyncIterator]();
-      const call = await begin(request);
+      const scope = scopeOf(subAgent);
+      const events = inScope(scope, () => model.getStreamedResponse(request)[Symbol.asyncIterator]());
+      const call = await inScope(scope, () => begin(request));
       const text: Json[] = [];
       try {
         for (let next = await call.attempt(() => events.next()); !next.done; next = await events.next()) {

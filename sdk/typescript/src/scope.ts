@@ -56,6 +56,11 @@ export function nested<R>(code: () => R): R {
   return inScope({ ...currentScope(), isNested: true }, code);
 }
 
+/** Like `nested`, for a tool that cannot be wrapped. It applies to the rest of the calling asynchronous function. */
+export function enterNested(scope: ActiveScope): void {
+  storage.enterWith({ ...scope, isNested: true });
+}
+
 /** Validates a new scope, and completes it from the current one. Throws `Misconfigured` for a malformed field. */
 export function childScope(given: Scope): ActiveScope {
   const { user, session, facts } = given;

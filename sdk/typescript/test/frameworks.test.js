@@ -23,12 +23,15 @@ function policy(request) {
 
 /** Checks that the model receives redacted results, and that a failed call does not leak a secret. */
 async function checkRedaction(node, perform) {
-  const observed = () => node.requests.findLast((request) => "content" in request);
+  const observed = () => {
+    const { context } = node.requests.findLast((request) => "content" in request);
+    return [context.call, context.failed];
+  };
   // The notice follows the text, or is in a content block of its own.
   assert.match(await perform("env"), /^key \[SECRET\](\n\nValues were redacted\.)?$/);
-  assert.deepEqual(observed().context, { call: { args: { command: "env" } }, failed: false });
+  assert.deepEqual(observed(), [{ args: { command: "env" } }, false]);
   assert.ok(!String(await perform("fail").catch(String)).includes(SECRET));
-  assert.deepEqual(observed().context, { call: { args: { command: "fail" } }, failed: true });
+  assert.deepEqual(observed(), [{ args: { command: "fail" } }, true]);
 }
 
 /** Checks that a tool call reserves a concurrency permit and releases it, even if the tool fails. */
@@ -92,7 +95,8 @@ test("LangChain commands are redacted under any state key", async (t) => {
   const { wrapToolCall } = langchainMiddleware(node.guard(), Object);
   for (const update of [(message) => ({ history: [message], count: 1 }), (message) => [["messages", [message]]]]) {
     const message = { content: SECRET, tool_call_id: "c1" };
-    await wrapToolCall({ toolCall: { name: "run", args: {} } }, () => ({ update: update(message) }));
+    const runtime = { configurable: { thread_id: "s" } };
+    await wrapToolCall({ toolCall: { name: "run", args: {} }, runtime }, () => ({ update: update(message) }));
     assert.match(message.content, /^\[SECRET\]/);
   }
 });
@@ -122,11 +126,8 @@ test("OpenAI Agents", needsFrameworks, async (t) => {
       execute,
     });
     const worker = new Agent({ name: "worker", model, tools: [runs] });
-    const chief = governAgent(
-      node.guard({ agent: undefined }),
-      new Agent({ name: "chief", model, handoffs: [handoff(worker)] }),
-    );
-    const { newItems } = await run(chief, "go");
+    const chief = governAgent(node.guard(), new Agent({ name: "chief", model, handoffs: [handoff(worker)] }));
+    const { newItems } = await node.guard().scope({ session: "s" }, () => run(chief, "go"));
     return String(newItems.filter((item) => item.type === "tool_call_output_item").at(-1).output);
   };
   for (const [command, expected] of Object.entries(COMMANDS)) assert.match(await perform(command), expected);
@@ -134,7 +135,10 @@ test("OpenAI Agents", needsFrameworks, async (t) => {
   await assert.rejects(perform("quit"), /the agent is terminated/);
   await checkRedaction(node, perform);
   const calls = node.requests.filter((request) => request.kind === "tool_call");
-  assert.deepEqual([...new Set(calls.map((request) => request.agent_id))], ["worker"]);
+  assert.deepEqual(
+    [...new Set(calls.map((request) => `${request.agent_id}/${request.context.sub_agent}`))],
+    ["booking-bot/worker"],
+  );
   await checkPlaces(node, perform);
   const reader = new Agent({ name: "reader", tools: [webSearchTool()] });
   assert.throws(() => governAgent(node.guard(), reader), Misconfigured);
@@ -156,11 +160,13 @@ test("Vercel AI SDK", needsFrameworks, async (t) => {
     const run = tool({ inputSchema: jsonSchema(input), execute });
     const tools = governTools(node.guard(), { run });
     const model = new MockLanguageModelV3({ doGenerate });
-    const result = await generateText({ model, tools, prompt: "go", stopWhen: stepCountIs(3) });
+    const result = await node
+      .guard()
+      .scope({ session: "s" }, () => generateText({ model, tools, prompt: "go", stopWhen: stepCountIs(3) }));
     return result.steps[0].toolResults[0]?.output;
   };
   for (const [command, expected] of Object.entries(COMMANDS)) assert.match(await perform(command), expected);
-  assert.equal(await perform("quit"), undefined, "the library converts the error to a tool error");
+  await assert.rejects(perform("quit"), /the agent is terminated/);
   await checkRedaction(node, perform);
   await checkPlaces(node, perform);
   assert.throws(() => governTools(node.guard(), { search: {} }), Misconfigured);
@@ -197,5 +203,41 @@ for (const version of [
     assert.equal(node.requests[0].resource_id, "travel/run");
     await checkPlaces(node, perform);
     await client.close();
+  });
+
+  test(`callers of ${version[0]} do not share a session`, needsFrameworks, async (t) => {
+    const [{ McpServer }, { Client }, { InMemoryTransport }] = await imported(...version);
+    const node = await fakeNode(t, policy);
+    const serve = async (transport) => {
+      const server = governServer(node.guard(), "travel", new McpServer({ name: "travel", version: "1" }));
+      server.registerTool("run", {}, () => ({ content: [{ type: "text", text: "it ran" }] }));
+      await server.connect(transport);
+      t.after(() => server.close());
+    };
+    const params = { name: "run", arguments: {} };
+    for (const sessionId of [undefined, undefined, "secret", "secret"]) {
+      const [near, far] = InMemoryTransport.createLinkedPair();
+      const client = new Client({ name: "c", version: "1" });
+      await Promise.all([serve(Object.assign(far, { sessionId })), client.connect(near)]);
+      for (const _ of "ab") await client.callTool(params);
+    }
+    const sessions = node.requests.map(({ session }) => session);
+    assert.deepEqual(
+      sessions.map((session) => sessions.indexOf(session)),
+      [0, 0, 2, 2, 4, 4, 4, 4],
+    );
+    assert.doesNotMatch(sessions.join(), /secret/);
+
+    const http = await import(version[0].replace("mcp.js", "webStandardStreamableHttp.js"));
+    const callStateless = async () => {
+      const transport = new http.WebStandardStreamableHTTPServerTransport({ enableJsonResponse: true });
+      await serve(transport);
+      const headers = { "content-type": "application/json", accept: "application/json, text/event-stream" };
+      const body = JSON.stringify({ jsonrpc: "2.0", id: 1, method: "tools/call", params });
+      return (await transport.handleRequest(new Request("http://localhost", { method: "POST", headers, body }))).text();
+    };
+    t.mock.method(console, "error", () => {});
+    assert.match(await callStateless(), /has no session/);
+    assert.match(await node.guard().scope({ user: "mia" }, callStateless), /it ran/);
   });
 }

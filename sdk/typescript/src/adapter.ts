@@ -1,0 +1,140 @@
+/** Logic that the framework adapters share: selecting the session, reporting user messages, and pausing a run. */
+
+import type { Nethical } from "./client.js";
+import { isObject, NeedsApproval, type Decision, type Json } from "./decision.js";
+import { Misconfigured, NethicalError } from "./errors.js";
+import { plain } from "./request.js";
+import { currentScope, userId, type ActiveScope } from "./scope.js";
+import { member } from "./spend.js";
+
+/** A tool call that has paused its run until a person answers an approval. */
+export interface Pause {
+  /** The approval's id, as in the `approval.decided` webhook. */
+  approval: string;
+  /** The framework's id for the tool call. */
+  callId: string;
+  tool: string;
+  args: Json;
+  user: string | undefined;
+  session: string | undefined;
+  /** Explains why the call needs approval. */
+  reason: string;
+}
+
+export interface AdapterOptions {
+  /** Whether tool results are inspected. Defaults to true. */
+  observe?: boolean;
+  /** Whether user messages are reported. Defaults to `observe`. Turn it off if a model writes the agent's input. */
+  reportPrompts?: boolean;
+  /** Called each time that a tool call pauses the run. */
+  onPause?: (pause: Pause) => unknown;
+}
+
+export interface ToolCall {
+  id: string;
+  name: string;
+  args: object;
+}
+
+/** Completes the current scope with the framework's conversation id and its name for the acting agent. */
+export function frameworkScope(conversation: unknown, subAgent?: string): ActiveScope {
+  const scope = currentScope();
+  const session = scope.session ?? (String(conversation ?? "") || undefined);
+  return { ...scope, session, subAgent: subAgent ?? scope.subAgent };
+}
+
+/** A user is sufficient, because the cluster then uses the user as the session. */
+function hasSession(): boolean {
+  const { session, user } = currentScope();
+  return session !== undefined || user !== undefined;
+}
+
+/** Throws `Misconfigured` if a tool call would share its session, and therefore its approvals, with other callers. */
+export function requireSession(tool: string, alternative?: string): void {
+  if (hasSession()) return;
+  const remedy = `run it inside guard.scope({ user, session }, () => …)${alternative ? `, or ${alternative}` : ""}`;
+  throw new Misconfigured(`the call to tool ${tool} has no session: ${remedy}`);
+}
+
+/** Returns the store of the `AsyncLocalStorage` that a framework shares between its copies under a global symbol. */
+export function frameworkStore(symbol: string): unknown {
+  return Reflect.get(globalThis, Symbol.for(symbol))?.getStore();
+}
+
+/** Returns the items after the last one that matches, or all items if none does. */
+export function afterLast<T>(items: T[], matches: (item: T) => boolean): T[] {
+  return items.slice(items.map(matches).lastIndexOf(true) + 1);
+}
+
+/** Reports the text of user messages, without attachments. Throws `Denied` if the agent may not read one. */
+export async function reportUserMessages(guard: Nethical, messages: Json[]): Promise<void> {
+  if (currentScope().isNested || !hasSession()) return;
+  for (const { content } of messages) {
+    const parts = partsOf(content, "text", "input_text").map((part) => part.text);
+    const text = typeof content === "string" ? content : parts.join("\n");
+    if (text) await guard.observe("prompt", text, { user: true });
+  }
+}
+
+/** Returns the parts of a message's content that have one of the given types. */
+export function partsOf(content: unknown, ...types: string[]): Json[] {
+  return Array.isArray(content) ? content.filter((part) => isObject(part) && types.includes(String(part.type))) : [];
+}
+
+export function pauseFor({ decision: { approval, request, text } }: NeedsApproval, callId: string): Pause {
+  return {
+    approval: String(approval),
+    callId,
+    tool: String(request.name),
+    args: request.args as Json,
+    user: userId(member(request, "context", "user")),
+    session: request.session as string | undefined,
+    reason: text,
+  };
+}
+
+/** Unused outcomes, by run and call. Gates share them, because an agent can be governed again during a run. */
+const decided = new WeakMap<object, Map<string, Decision | NethicalError>>();
+
+/**
+ * Decides a tool call once, in a framework that first asks whether the call needs approval and then runs it.
+ *
+ * `run` is an object that the framework passes to both steps. It limits the lifetime of an unused decision.
+ */
+export class ToolGate {
+  constructor(
+    private readonly guard: Nethical,
+    private readonly onPause: AdapterOptions["onPause"],
+  ) {}
+
+  /** Returns true if the cluster escalates the call. Any other outcome is kept for `start`. */
+  async needsApproval(run: object, call: ToolCall): Promise<boolean> {
+    requireSession(call.name);
+    const outcome = await this.guard.start(call.name, call.args).catch((error: unknown) => {
+      if (error instanceof NethicalError && !error.endsRun) return error;
+      throw error;
+    });
+    if (outcome instanceof NeedsApproval) {
+      await this.onPause?.(pauseFor(outcome, call.id));
+      return true;
+    }
+    decided.set(run, (decided.get(run) ?? new Map()).set(keyOf(call), outcome));
+    return false;
+  }
+
+  /** Like `Nethical.start`. A resumed call is submitted again, because the framework's approval is not permission. */
+  async start(run: object, call: ToolCall): Promise<Decision> {
+    requireSession(call.name);
+    const key = keyOf(call);
+    const outcome = decided.get(run)?.get(key);
+    decided.get(run)?.delete(key);
+    if (outcome instanceof NethicalError) throw outcome;
+    return outcome ?? this.guard.start(call.name, call.args);
+  }
+}
+
+/** Identifies a call. Its id is not sufficient, because the model chooses it. */
+function keyOf({ id, name, args }: ToolCall): string {
+  const { user, session } = currentScope();
+  return JSON.stringify([user, session, id, name, plain(args, "args")]);
+}

@@ -1,0 +1,134 @@
+/**
+ * The same scripted agent in each framework. Its model calls the tool `refund` once for each user message, with
+ * the message as the order, and then answers "done".
+ *
+ * `say(messages)` and `resume(how)` start a run, and return a function that reads it to its end. That function
+ * returns `{ isPaused, saved, history }`. To resume a run, pass `saved` to a new instance of the agent.
+ */
+
+import { governAgent, governModel, governTools, langchainMiddleware } from "../dist/index.js";
+
+export const SCHEMA = {
+  type: "object",
+  properties: { order: { type: "string" } },
+  required: ["order"],
+  additionalProperties: false,
+};
+
+const argsFor = ({ content }) => ({ order: content[0].text ?? content });
+
+export async function langchain(guard, execute, { isStreamed, saved, ...options } = {}) {
+  const { AIMessage, createAgent, createMiddleware, tool, ToolMessage } = await import("langchain");
+  const { FakeListChatModel } = await import("@langchain/core/utils/testing");
+  const { Command, MemorySaver } = await import("@langchain/langgraph");
+  class Scripted extends FakeListChatModel {
+    bindTools() {
+      return this;
+    }
+    async _generate(messages) {
+      const last = messages.at(-1);
+      const calls = last.type === "human" ? [{ name: "refund", args: argsFor(last), id: "c1" }] : [];
+      return { generations: [{ text: "", message: new AIMessage({ content: "done", tool_calls: calls }) }] };
+    }
+  }
+  const checkpointer = saved?.checkpointer ?? (options.onPause && new MemorySaver());
+  const agent = createAgent({
+    name: "clerk",
+    model: new Scripted({ responses: [""] }),
+    tools: [tool(execute, { name: "refund", description: "Refunds", schema: SCHEMA })],
+    middleware: [createMiddleware(langchainMiddleware(guard, ToolMessage, options))],
+    checkpointer,
+  });
+  const config = checkpointer ? { configurable: { thread_id: "thread" } } : {};
+  const start = async (input) => {
+    const states = isStreamed
+      ? await agent.stream(input, { ...config, streamMode: "values" })
+      : [await agent.invoke(input, config)];
+    return async () => {
+      const state = {};
+      for await (const values of states) Object.assign(state, values);
+      return { isPaused: !!state.__interrupt__?.[0].value.approval, saved: { checkpointer }, history: state.messages };
+    };
+  };
+  return {
+    say: (messages) => start({ messages }),
+    resume: ({ approves }) => start(approves ? new Command({ resume: true }) : null),
+  };
+}
+
+export async function openai(guard, execute, { isStreamed, saved, needsApproval, isMcp, ...options } = {}) {
+  const { Agent, run, RunState, setTraceProcessors, tool, Usage } = await import("@openai/agents");
+  setTraceProcessors([]);
+  const call = (name, args) => ({
+    type: "function_call",
+    callId: crypto.randomUUID(),
+    name,
+    arguments: JSON.stringify(args),
+  });
+  const next = ({ input, handoffs }) => {
+    if (handoffs.length > 0) return call(handoffs[0].toolName, {});
+    if (input.at(-1).name !== "refund") return call("refund", argsFor(input.findLast(({ role }) => role === "user")));
+    const content = [{ type: "output_text", text: "done" }];
+    return { type: "message", role: "assistant", status: "completed", content };
+  };
+  const model = {
+    getResponse: async (request) => ({ usage: new Usage(), output: [next(request)] }),
+    async *getStreamedResponse(request) {
+      const usage = { inputTokens: 1, outputTokens: 1, totalTokens: 2 };
+      yield { type: "response_done", response: { id: "r", usage, output: [next(request)] } };
+    },
+  };
+  const server = {
+    name: "shop",
+    listTools: async () => [{ name: "refund", inputSchema: SCHEMA }],
+    callTool: async (_, args) => [{ type: "text", text: await execute(args) }],
+  };
+  const refund = tool({ name: "refund", description: "Refunds", parameters: SCHEMA, execute, needsApproval });
+  const shared = isMcp ? { model, mcpServers: [server] } : { model, tools: [refund] };
+  const handoffs = ["clerk", "manager"].map((name) => new Agent({ name, ...shared }));
+  const agent = new Agent({ name: "triage", handoffs, ...shared });
+  const start = async (input) => {
+    const result = await run(governAgent(guard, agent, options), input, { stream: isStreamed });
+    return async () => {
+      if (isStreamed) for await (const _ of result);
+      return { isPaused: result.interruptions.length > 0, saved: result.state.toString(), history: result.history };
+    };
+  };
+  const resume = async ({ approves }) => {
+    const state = await RunState.fromString(governAgent(guard, agent, options), saved);
+    if (approves) state.approve(state.getInterruptions()[0]);
+    return start(state);
+  };
+  return { agent, say: start, resume };
+}
+
+export async function ai(guard, execute, { isStreamed, saved, needsApproval, ...options } = {}) {
+  const { generateText, jsonSchema, simulateStreamingMiddleware, stepCountIs, streamText, wrapLanguageModel } =
+    await import("ai");
+  const { MockLanguageModelV3 } = await import("ai/test");
+  const doGenerate = async ({ prompt }) => {
+    const last = prompt.at(-1);
+    const call = {
+      type: "tool-call",
+      toolCallId: `c${prompt.length}`,
+      toolName: "refund",
+      input: JSON.stringify(argsFor(last)),
+    };
+    const [part, unified] = last.role === "user" ? [call, "tool-calls"] : [{ type: "text", text: "done" }, "stop"];
+    const usage = { inputTokens: { total: 1 }, outputTokens: { total: 1 } };
+    return { content: [part], finishReason: { unified }, usage, warnings: [] };
+  };
+  const scripted = new MockLanguageModelV3({ doGenerate });
+  const model = governModel(guard, wrapLanguageModel({ model: scripted, middleware: simulateStreamingMiddleware() }));
+  const tools = governTools(guard, { refund: { inputSchema: jsonSchema(SCHEMA), execute, needsApproval } }, options);
+  const say = async (messages) => {
+    const result = await (isStreamed ? streamText : generateText)({ model, tools, messages, stopWhen: stepCountIs(3) });
+    return async () => {
+      const request = (await result.content).find(({ type }) => type === "tool-approval-request");
+      const history = [...messages, ...(await result.response).messages];
+      const content = [{ type: "tool-approval-response", approvalId: request?.approvalId, approved: true }];
+      return { isPaused: !!request, saved: JSON.stringify([...history, { role: "tool", content }]), history };
+    };
+  };
+  return { say, resume: () => say(JSON.parse(saved)) };
+}

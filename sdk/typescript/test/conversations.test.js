@@ -1,0 +1,147 @@
+/** Tests sessions, user messages and pauses in the real agent frameworks. */
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { ai, langchain, openai } from "./agents.js";
+import { allows, denies, escalates, fakeNode } from "./fake.js";
+
+const skip = !process.env.NETHICAL_TEST_FRAMEWORKS && "needs the agent frameworks: run `sdk/test frameworks`";
+const said = (content) => [{ role: "user", content }];
+const MIA = { user: "mia", session: "s", facts: (_, { order }) => ({ order }) };
+
+/** Defines a test with a node that answers tool calls with `shop.verdict`, and allows everything else. */
+function conversation(name, code) {
+  test(name, { skip }, async (t) => {
+    const node = await fakeNode(t, (request) => (request.kind === "tool_call" ? shop.verdict : allows)(request));
+    const shop = {
+      verdict: allows,
+      guard: node.guard(),
+      requests: node.requests,
+      ran: [],
+      refund: ({ order }) => `refund ${shop.ran.push(order)}`,
+      calls: () => node.requests.filter(({ kind }) => kind === "tool_call").map(({ request_id, ...action }) => action),
+      prompts: () => node.requests.filter(({ from }) => from === "user").map(({ content }) => content),
+      // The run is read in another user's scope, which must not affect a stream.
+      run: async (start, scope = MIA) => shop.guard.scope({ user: "reader" }, await shop.guard.scope(scope, start)),
+    };
+    await code(shop);
+  });
+}
+
+const openaiWithMcp = (guard, execute, options) => openai(guard, execute, { ...options, isMcp: true });
+
+for (const create of [langchain, openai, openaiWithMcp, ai]) {
+  for (const isStreamed of [false, true]) {
+    const name = create.name + (isStreamed ? ", streamed" : "");
+
+    conversation(`${name}: concurrent users share an agent but not a scope`, async (shop) => {
+      const agent = await create(shop.guard, shop.refund, { isStreamed });
+      await Promise.all([..."abc"].map((id) => shop.run(() => agent.say(said(id)), { ...MIA, user: id, session: id })));
+      for (const { session, context, agent_id: id } of shop.requests) {
+        assert.deepEqual([id, context.user], ["booking-bot", session]);
+      }
+      const calls = shop.calls().map(({ session, args, context }) => session + args.order + context.facts.order);
+      assert.deepEqual(calls.sort(), ["aaa", "bbb", "ccc"]);
+      assert.equal(shop.calls()[0].context.sub_agent, create === ai ? undefined : "clerk");
+    });
+
+    conversation(`${name}: an escalation pauses, and the cluster decides the resumed call`, async (shop) => {
+      for (const verdict of [allows, denies, escalates]) {
+        for (const approves of [false, true]) {
+          shop.requests.length = shop.ran.length = 0;
+          shop.verdict = escalates;
+          const pauses = [];
+          const options = { isStreamed, onPause: (pause) => pauses.push([pause.approval, pause.user, pause.session]) };
+          const agent = await create(shop.guard, shop.refund, options);
+          const { isPaused, saved } = await shop.run(() => agent.say(said("A-17")));
+          assert.deepEqual([isPaused, pauses, shop.ran], [true, [["4.1.6", "mia", "s"]], []]);
+
+          shop.verdict = verdict;
+          const restarted = await create(shop.guard, shop.refund, { ...options, saved });
+          const result = await shop.run(() => restarted.resume({ approves }));
+          assert.deepEqual(shop.ran, verdict === allows ? ["A-17"] : []);
+          assert.deepEqual(shop.calls(), Array(2).fill(shop.calls()[0]));
+          if (verdict === denies) assert.match(JSON.stringify(result.history), /no-refunds/);
+          const canPauseAgain = create === langchain || (create !== ai && !approves);
+          assert.equal(result.isPaused, verdict === escalates && canPauseAgain);
+          assert.deepEqual(shop.prompts(), ["A-17"]);
+        }
+      }
+    });
+  }
+
+  conversation(`${create.name}: a tool call needs a session`, async (shop) => {
+    const agent = await create(shop.guard, shop.refund);
+    await assert.rejects(agent.say(said("A-17")), /has no session: run it inside guard.scope/);
+    assert.deepEqual([shop.ran, shop.prompts()], [[], []]);
+  });
+}
+
+for (const [create, options] of [[langchain], [ai], [openai], [openai, { needsApproval: async (_) => false }]]) {
+  const name = create.name + (options ? " with an approval condition" : "");
+  conversation(`${name}: only the user's messages are reported, once each`, async (shop) => {
+    const inner = await create(shop.guard, shop.refund);
+    const agent = await create(shop.guard, () => inner.say(said("from a model")).then(() => "done"), options);
+    await shop.guard.scope(MIA, async () => {
+      const { history } = await shop.run(() => agent.say(said("first")));
+      await shop.run(() => agent.say([...history, ...said("second")]));
+    });
+    assert.deepEqual([shop.prompts(), shop.ran.length], [["first", "second"], 2]);
+    const first = shop.requests.find(({ kind }) => kind !== "model_call");
+    assert.deepEqual([first.source, first.session], ["prompt", "s"]);
+
+    const silent = await create(shop.guard, shop.refund, { reportPrompts: false });
+    await shop.run(() => silent.say(said("from a model")));
+    assert.equal(shop.prompts().length, 2);
+  });
+}
+
+for (const create of [openai, ai]) {
+  conversation(`${create.name}: a tool's own approval comes before the decision`, async (shop) => {
+    const agent = await create(shop.guard, shop.refund, { needsApproval: true });
+    const { isPaused } = await shop.run(() => agent.say(said("A-17")));
+    assert.deepEqual([isPaused, shop.calls()], [true, []]);
+  });
+}
+
+conversation("langchain: the model reads an escalation if there is no checkpointer", async (shop) => {
+  shop.verdict = escalates;
+  const agent = await langchain(shop.guard, shop.refund);
+  const { history } = await shop.run(() => agent.say(said("A-17")));
+  assert.match(history.at(-2).content, /approval 4\.1\.6/);
+});
+
+conversation("langchain: the input of a subgraph is not reported", async (shop) => {
+  const { MessagesAnnotation, START, StateGraph } = await import("@langchain/langgraph");
+  const agent = await langchain(shop.guard, shop.refund);
+  const delegate = () => agent.say(said("from a model")).then(() => ({}));
+  const graph = new StateGraph(MessagesAnnotation).addNode("delegate", delegate).addEdge(START, "delegate").compile();
+  await shop.guard.scope(MIA, () => graph.invoke({ messages: [] }));
+  assert.deepEqual([shop.prompts(), shop.ran.length], [[], 1]);
+});
+
+conversation("openai: the group id is the default session", async (shop) => {
+  const { withTrace } = await import("@openai/agents");
+  const agent = await openai(shop.guard, shop.refund);
+  await withTrace("support", () => agent.say(said("A-17")), { groupId: "group" });
+  assert.deepEqual([...new Set(shop.requests.map(({ session }) => session))], ["group"]);
+});
+
+conversation("openai: the input of a guardrail's agent is not reported", async (shop) => {
+  const checker = await openai(shop.guard, shop.refund);
+  const { agent, say } = await openai(shop.guard, shop.refund);
+  const execute = ({ agentOutput }) =>
+    checker.say(agentOutput).then(() => ({ tripwireTriggered: false, outputInfo: null }));
+  agent.handoffs[0].outputGuardrails = [{ name: "tone", execute }];
+  await shop.run(() => say("A-17"));
+  assert.deepEqual([shop.prompts(), shop.ran], [["A-17"], ["A-17", "done"]]);
+});
+
+conversation("ai: a generator tool runs in the scope, and its last value is inspected", async (shop) => {
+  const agent = await ai(shop.guard, async function* () {
+    yield "working";
+    yield (await shop.guard.authorize("look")).request.context.user;
+  });
+  await shop.run(() => agent.say(said("A-17")));
+  assert.equal(shop.requests.find(({ source }) => source === "refund").content, "mia");
+});
