@@ -3,10 +3,10 @@
 import { afterLast, frameworkScope, frameworkStore, pauseFor, reportUserMessages, requireSession } from "./adapter.js";
 import type { AdapterOptions } from "./adapter.js";
 import type { Nethical } from "./client.js";
-import { isObject, NeedsApproval, type Decision, type Json } from "./decision.js";
+import { Denied, isObject, NeedsApproval, type Decision, type Json } from "./decision.js";
 import { NethicalError } from "./errors.js";
 import { announced } from "./request.js";
-import { inScope, nested, type ActiveScope } from "./scope.js";
+import { currentScope, inScope, nested, type ActiveScope } from "./scope.js";
 import { member, ModelCall, UNNAMED } from "./spend.js";
 import type { Usage } from "./usage.js";
 
@@ -18,6 +18,7 @@ interface ToolMessageFields {
 }
 interface Request {
   toolCall: { id?: string; name: string; args: Json };
+  state?: { messages: Json[] };
   runtime: object;
 }
 interface Model {
@@ -106,7 +107,7 @@ export function langchainMiddleware<M>(
       await inScope(scopeOf(runtime), () => reportUserMessages(guard, newUserMessages(state.messages)));
     },
     wrapToolCall: (request: any, handler: (request: any) => any): Promise<any> =>
-      inScope(scopeOf(request.runtime), () => callTool(request, handler)),
+      inScope({ ...scopeOf(request.runtime), hasSiblings: hasSiblings(request) }, () => callTool(request, handler)),
     wrapModelCall: (request: any, handler: (request: any) => any): Promise<any> =>
       inScope(scopeOf(request.runtime), () => callModel(request, handler)),
   };
@@ -126,11 +127,23 @@ async function startOrInterrupt(
     const interrupt = member(runtime, "interrupt");
     const canPause = typeof interrupt === "function" && !!configured(runtime, "__pregel_checkpointer");
     if (!(error instanceof NeedsApproval) || !canPause) throw error;
+    if (currentScope().hasSiblings) {
+      const advice = "To wait for the approval, repeat exactly this call, with no other tool call in the same message.";
+      throw new Denied({ ...error.decision, text: `${error.decision.text} ${advice}` });
+    }
     const pause = pauseFor(error, toolCall.id ?? "");
     await onPause?.(pause);
     // `interrupt` returns once for each earlier resume value, and then throws. Those values are not permission.
     for (;;) interrupt(pause);
   }
+}
+
+/** See `ActiveScope.hasSiblings`. An agent with `version: "v1"` runs all calls of a message in one task. */
+function hasSiblings({ state, runtime }: Request): boolean {
+  if (currentScope().hasSiblings) return true;
+  const hasOwnTask = !!member(configured(runtime, "__pregel_scratchpad"), "currentTaskInput", "lg_tool_call");
+  const calls = state?.messages.filter(({ type }) => type === "ai").at(-1)?.tool_calls;
+  return !hasOwnTask && !(Array.isArray(calls) && calls.length === 1);
 }
 
 /** Returns the human messages since the model's last turn, except those that middleware wrote, such as summaries. */

@@ -29,6 +29,8 @@ export interface ActiveScope extends Scope {
   subAgent?: string | undefined;
   /** True inside a tool or a guardrail, where the input of an agent does not come from the user. */
   isNested?: boolean;
+  /** True if resuming the current tool call, or one that encloses it, would also repeat other tool calls. */
+  hasSiblings?: boolean;
 }
 
 const storage = new AsyncLocalStorage<ActiveScope>();

@@ -17,7 +17,7 @@ export const SCHEMA = {
 
 const argsFor = ({ content }) => ({ order: content[0].text ?? content });
 
-export async function langchain(guard, execute, { isStreamed, saved, ...options } = {}) {
+export async function langchain(guard, execute, { isStreamed, saved, version, ...options } = {}) {
   const { AIMessage, createAgent, createMiddleware, tool, ToolMessage } = await import("langchain");
   const { FakeListChatModel } = await import("@langchain/core/utils/testing");
   const { Command, MemorySaver } = await import("@langchain/langgraph");
@@ -27,7 +27,8 @@ export async function langchain(guard, execute, { isStreamed, saved, ...options 
     }
     async _generate(messages) {
       const last = messages.at(-1);
-      const calls = last.type === "human" ? [{ name: "refund", args: argsFor(last), id: "c1" }] : [];
+      const orders = last.type === "human" ? argsFor(last).order.split(",") : [];
+      const calls = orders.map((order, index) => ({ name: "refund", args: { order }, id: `c${index + 1}` }));
       return { generations: [{ text: "", message: new AIMessage({ content: "done", tool_calls: calls }) }] };
     }
   }
@@ -38,6 +39,7 @@ export async function langchain(guard, execute, { isStreamed, saved, ...options 
     tools: [tool(execute, { name: "refund", description: "Refunds", schema: SCHEMA })],
     middleware: [createMiddleware(langchainMiddleware(guard, ToolMessage, options))],
     checkpointer,
+    version,
   });
   const config = checkpointer ? { configurable: { thread_id: "thread" } } : {};
   const start = async (input) => {

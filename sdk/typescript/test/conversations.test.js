@@ -145,3 +145,17 @@ conversation("ai: a generator tool runs in the scope, and its last value is insp
   await shop.run(() => agent.say(said("A-17")));
   assert.equal(shop.requests.find(({ source }) => source === "refund").content, "mia");
 });
+
+for (const [version, orders, shouldPause] of [["v1", "a,b", false], ["v1", "b", true], ["v2", "a,b", true]]) {
+  conversation(`langchain ${version}, orders ${orders}: resuming repeats no other tool call`, async (shop) => {
+    shop.verdict = (request) => (request.args.order === "b" ? escalates : allows)(request);
+    const agent = await langchain(shop.guard, shop.refund, { version, onPause() {} });
+    const { isPaused, history } = await shop.run(() => agent.say(said(orders)));
+    assert.equal(isPaused, shouldPause);
+    if (!isPaused) return assert.match(history.at(-2).content, /repeat exactly this call/);
+
+    shop.verdict = allows;
+    await shop.run(() => agent.resume({}));
+    assert.equal(shop.ran.join(), orders);
+  });
+}
