@@ -39,8 +39,14 @@ export interface ToolCall {
 /** Completes the current scope with the framework's conversation id and its name for the acting agent. */
 export function frameworkScope(conversation: unknown, subAgent?: string): ActiveScope {
   const scope = currentScope();
-  const session = scope.session ?? (String(conversation ?? "") || undefined);
-  return { ...scope, session, subAgent: subAgent ?? scope.subAgent };
+  const acting = { ...scope, subAgent: subAgent ?? scope.subAgent };
+  const id = String(conversation ?? "") || undefined;
+  const user = userId(scope.user);
+
+  // Frameworks pass their conversation id on to nested runs, including those for a different user.
+  const outer = scope.conversation;
+  if (outer?.user !== undefined && outer.user !== user && outer.id === id) return acting;
+  return { ...acting, session: scope.session ?? id, conversation: { id, user } };
 }
 
 /** A user is sufficient, because the cluster then uses the user as the session. */

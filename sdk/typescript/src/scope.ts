@@ -27,6 +27,8 @@ export interface Scope {
 export interface ActiveScope extends Scope {
   /** The framework's name for the agent that is acting. */
   subAgent?: string | undefined;
+  /** The framework's id for the enclosing conversation, and the id of its user. */
+  conversation?: { id: string | undefined; user: string | undefined };
   /** True inside a tool or a guardrail, where the input of an agent does not come from the user. */
   isNested?: boolean;
   /** True if resuming the current tool call, or one that encloses it, would also repeat other tool calls. */

@@ -159,3 +159,15 @@ for (const [version, orders, shouldPause] of [["v1", "a,b", false], ["v1", "b", 
     assert.equal(shop.ran.join(), orders);
   });
 }
+
+for (const create of [langchain, openai]) {
+  conversation(`${create.name}: a nested run for another user does not inherit the conversation`, async (shop) => {
+    const { withTrace } = await import("@openai/agents");
+    const inner = await create(shop.guard, shop.refund);
+    const delegate = () => shop.run(() => inner.say(said("B-2")), { user: "eve" }).then(() => "done");
+    const agent = await create(shop.guard, delegate, { onPause() {} });
+    await withTrace("support", () => shop.run(() => agent.say(said("A-17")), { user: "mia" }), { groupId: "thread" });
+    const sessions = shop.calls().map(({ session }) => session);
+    assert.deepEqual(sessions, ["thread", undefined]);
+  });
+}
