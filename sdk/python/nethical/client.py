@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
+from types import EllipsisType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from . import tracing
@@ -87,7 +88,7 @@ class Nethical:
 
     @contextmanager
     def scope(
-        self, *, user: User | None = None, session: str | None = None, facts: Facts | None = None,
+        self, *, user: User | EllipsisType = ..., session: str | None = None, facts: Facts | None = None,
         delegated: bool = False,
     ) -> Iterator[None]:  # fmt: skip
         """Describe the request that a `with` block serves, for all clients, decorators and adapters.
@@ -99,7 +100,7 @@ class Nethical:
         - `delegated`: the input of runs in the block is not the user's text, so adapters do not report it.
 
         A nested scope inherits omitted values, but not the session or facts of a different user. Raises
-        `Misconfigured` for a malformed value.
+        `Misconfigured` for a malformed value, including `user=None`.
         """
         with entered(current().nested(user, session, facts, delegated)):
             yield

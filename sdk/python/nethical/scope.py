@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
+from types import EllipsisType
 from typing import Any
 
 from .errors import Misconfigured
@@ -41,13 +42,14 @@ class Scope:
         """The user's id, without other attributes."""
         return self.user["id"] if isinstance(self.user, Mapping) else self.user
 
-    def nested(self, user: User | None, session: str | None, facts: Facts | None, delegated: bool) -> Scope:
+    def nested(self, user: User | EllipsisType, session: str | None, facts: Facts | None, delegated: bool) -> Scope:
         """Validate the attributes of an inner scope, and inherit the omitted ones unless its user differs."""
         if session is not None and not (session and isinstance(session, str)):
             raise Misconfigured(f"the session is {session!r}: pass the conversation's id as a non-empty string")
 
         inner = replace(self, delegated=self.delegated or delegated)
-        if user is not None:
+        # `None` usually means that a lookup failed, so it must not select the enclosing scope's user.
+        if not isinstance(user, EllipsisType):
             inner = replace(inner, user=_checked_user(user))
         if self.user_id not in (None, inner.user_id):
             inner = replace(inner, session=None, facts=None)

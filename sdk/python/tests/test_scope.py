@@ -88,6 +88,7 @@ def test_a_generator_can_be_closed_in_another_context() -> None:
 @pytest.mark.parametrize(
     ("scope", "remedy"),
     [
+        ({"user": None}, "non-empty string"),
         ({"user": ""}, "non-empty string"),
         ({"user": {"name": "mia"}}, "as `id`"),
         ({"user": {"id": "mia", "row": object()}}, "'row' in `user` is not JSON"),
