@@ -20,7 +20,7 @@ from .decision import Decision
 from .interface import Client
 from .permit import Permit
 from .request import Options
-from .scope import awith_facts
+from .scope import awith_facts, changed
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Unpack
@@ -57,7 +57,8 @@ class AsyncNethical:
     async def decide(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Decision:
         """Request a decision for an action. See `Nethical.decide`."""
         options = await awith_facts(name, args, options)
-        return await self.run(self.sync.decide, name, args, **options)
+        with changed(facts=None):  # The callback must not run a second time.
+            return await self.run(self.sync.decide, name, args, **options)
 
     async def authorize(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Decision:
         """Return the decision if the action is allowed, and raise `Denied` otherwise. See `Nethical.authorize`."""

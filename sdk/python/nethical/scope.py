@@ -133,9 +133,9 @@ async def awith_facts(tool: str, args: Mapping[str, Any] | None, options: Option
 
 
 def _applicable_facts(options: Options) -> Facts | None:
-    """Return the scope's facts, unless the action has its own. A callback does not apply to model calls."""
+    """Return the scope's facts for an action. A callback does not apply to model calls."""
     facts = current().for_action(options).facts
-    if "facts" in (options.get("context") or {}) or (callable(facts) and options.get("kind") == "model_call"):
+    if callable(facts) and options.get("kind") == "model_call":
         return None
     return facts
 
@@ -146,7 +146,9 @@ def _copied(args: Mapping[str, Any] | None) -> dict[str, Any]:
 
 def _add_facts(tool: str, facts: Any, options: Options) -> Options:
     checked = _json_object(facts, f"the result of the `facts` callback for {tool!r}")
-    return {**options, "context": {**(options.get("context") or {}), "facts": checked}}
+    context = options.get("context") or {}
+    own = _json_object(context.get("facts", {}), "`context.facts`")
+    return {**options, "context": {**context, "facts": checked | own}}
 
 
 @contextmanager

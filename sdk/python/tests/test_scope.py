@@ -108,3 +108,11 @@ def test_a_malformed_scope_stops_the_tool(scope: dict[str, Any], remedy: str) ->
     with FakeNode(allows) as node, pytest.raises(Misconfigured, match=remedy):
         asyncio.run(call())
     assert not node.requests
+
+
+def test_the_facts_of_an_action_are_added_to_those_of_the_scope() -> None:
+    own = {"facts": {"tier": 2}}
+    with FakeNode(allows) as node, node.guard().scope(facts=lambda tool, args: {"fraud": True, "tier": 1}):
+        node.guard().decide("refund", context=own)
+        asyncio.run(node.guard().aio.decide("refund", context=own))
+    assert [request["context"]["facts"] for request in node.requests] == [{"fraud": True, "tier": 2}] * 2
