@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import logging
 from collections.abc import Mapping
 from typing import Any
@@ -50,7 +51,8 @@ class Governed(Extension):
         # The session header is not used, because a stateless server does not validate it.
         connection = ctx.session._connection
         if connection.session_id:
-            return str(connection.session_id)
+            # The id gives access to the MCP session, so the audit trail receives only a hash.
+            return "mcp-" + hashlib.sha256(connection.session_id.encode()).hexdigest()[:32]
         if connection.outbound is not _NO_CHANNEL:
             return self._sessions.setdefault(connection.outbound, f"mcp-{new_id()}")
         if scope.current().user:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -147,3 +148,8 @@ def test_mcp_callers_do_not_share_a_session(node: FakeNode) -> None:
 
     server.middleware.append(identify)
     assert asyncio.run(call_twice()) == "found" and node.tool_calls[-1]["context"] == {"user": "mia"}
+
+
+def test_the_mcp_session_id_is_hashed(node: FakeNode) -> None:
+    context = SimpleNamespace(session=SimpleNamespace(_connection=SimpleNamespace(session_id="abc")))
+    assert node.guard().mcp("travel")._session(context) == "mcp-ba7816bf8f01cfea414140de5dae2223"
