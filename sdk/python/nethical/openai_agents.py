@@ -195,7 +195,8 @@ def _conversation(input: Any, options: Mapping[str, Any]) -> str | None:
         _field(options.get("run_config"), "group_id"),
         _field(options.get("session"), "session_id"),
         options.get("conversation_id"),
-        _field(get_current_trace(), "group_id"),
+        # The trace of an enclosing run belongs to that run's user.
+        None if _active.get() else _field(get_current_trace(), "group_id"),
     )
     return next((str(name) for name in names if name), None)
 

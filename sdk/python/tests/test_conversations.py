@@ -153,3 +153,17 @@ def test_mcp_callers_do_not_share_a_session(node: FakeNode) -> None:
 def test_the_mcp_session_id_is_hashed(node: FakeNode) -> None:
     context = SimpleNamespace(session=SimpleNamespace(_connection=SimpleNamespace(session_id="abc")))
     assert node.guard().mcp("travel")._session(context) == "mcp-ba7816bf8f01cfea414140de5dae2223"
+
+
+def test_a_nested_run_for_another_user_does_not_inherit_the_trace_group(node: FakeNode, monkeypatch: Any) -> None:
+    monkeypatch.setattr("nethical.openai_agents.get_current_trace", lambda: SimpleNamespace(group_id="chat-1"))
+    guard = node.guard()
+
+    async def ask() -> None:
+        with guard.scope(user="eve"):
+            await agents.Runner.run(guard.openai(openai_agent("clerk", look)), "go")
+
+    with guard.scope(user="mia"):
+        asyncio.run(agents.Runner.run(guard.openai(openai_agent("chief", ask)), "hi"))
+    outer, inner = (call["session"] for call in node.tool_calls)
+    assert outer == "chat-1" != inner
