@@ -66,6 +66,7 @@ class Nethical:
         """
         found = connection(endpoints, key, tenant)
         self._cluster = Cluster(found.endpoints, found.key, deadline, attempt, found.ca)
+        self._key = found.key
         self.tenant = found.tenant
         # The tenant can be omitted if there is an API key, because the key identifies its tenant.
         if not self.tenant and not found.key:
@@ -85,6 +86,10 @@ class Nethical:
         other = copy.copy(self)
         other.agent = agent
         return other
+
+    def has_same_tenant(self, other: object) -> bool:
+        """Return whether another client names the same tenant or, if neither names one, has the same API key."""
+        return isinstance(other, Nethical) and (self.tenant or self._key) == (other.tenant or other._key)
 
     @contextmanager
     def scope(

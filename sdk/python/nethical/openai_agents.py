@@ -135,6 +135,13 @@ class _ActiveRun:
         self.client = self.client or client
         return self.client
 
+    def includes(self, agent: Any) -> bool:
+        """Return whether a nested run of `agent` is part of this run, which requires the same user and tenant."""
+        marked = agent.input_guardrails
+        if self.client and isinstance(marked, _Marked) and not self.client.has_same_tenant(marked.client):
+            return False
+        return self.run.is_for_current_user()
+
     def acting_as(self, agent: Any) -> AbstractContextManager[None]:
         return scope.changed(session=self.run.session(self.conversation), sub_agent=agent.name)
 
@@ -161,7 +168,7 @@ def _run_streamed(self: AgentRunner, starting_agent: Any, input: Any, **options:
 @contextmanager
 def _running(agent: Any, input: Any, options: Mapping[str, Any]) -> Iterator[None]:
     active = _active.get()
-    if active is None or not active.run.is_for_current_user():
+    if active is None or not active.includes(agent):
         has_history = isinstance(input, RunState) or bool(options.get("previous_response_id"))
         active = _ActiveRun(Run(_messages(input), has_history=has_history), _conversation(input, options))
     if isinstance(agent.input_guardrails, _Marked):

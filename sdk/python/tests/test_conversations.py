@@ -167,3 +167,15 @@ def test_a_nested_run_for_another_user_does_not_inherit_the_trace_group(node: Fa
         asyncio.run(agents.Runner.run(guard.openai(openai_agent("chief", ask)), "hi"))
     outer, inner = (call["session"] for call in node.tool_calls)
     assert outer == "chat-1" != inner
+
+
+@pytest.mark.parametrize("setting", ["tenant", "key"])
+def test_a_sub_agent_of_another_tenant_keeps_its_client(node: FakeNode, setting: str) -> None:
+    def governed(name: str, tool: Any) -> Any:
+        return node.guard(**{"agent": name, "tenant": None, setting: name}).openai(openai_agent(name, tool))
+
+    async def ask() -> None:
+        await agents.Runner.run(governed("bank", look), "go")
+
+    asyncio.run(agents.Runner.run(governed("shop", ask), "hi"))
+    assert [call["agent_id"] for call in node.tool_calls] == ["shop", "bank"] and node.prompts == ["hi"]
