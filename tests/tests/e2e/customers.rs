@@ -165,6 +165,11 @@ fn an_approval_covers_only_the_version_of_a_script_that_was_analysed() {
         write(rewritten, "topic");
         assert_eq!(run()["verdict"], verdict, "after a write to {rewritten}");
     }
+
+    assert_eq!(shop.approve(&shop.0.token(), &run())["state"], "approved");
+    let edit = json!({ "file_path": "/home/ben/shop/push.sh", "old_string": "topic", "new_string": "release" });
+    assert_eq!(decide("Edit", edit)["allowed"], true);
+    assert_eq!(run()["verdict"], "escalate");
 }
 
 #[test]

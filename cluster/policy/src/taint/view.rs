@@ -160,6 +160,12 @@ impl SessionView<'_> {
         let edited = source.and_then(|source| source.edited.as_ref()).map(|(path, state)| (path, *state));
         let files = written.filter(|(_, state)| state.is_sensitive() || state.is_replaced).chain(made).chain(edited);
         marks.files = files.map(|(path, state)| (self.marker.path(path), state)).collect();
+        if source.is_none() && self.session.has_files() {
+            // Even a harmless edit, such as another branch name, makes a new version of a script.
+            let changed = analysis.found.changed.iter().map(|path| self.marker.path(path));
+            let scripts = changed.filter(|path| self.session.file(*path).is_some_and(|state| state.is_script()));
+            marks.files.extend(scripts.map(|path| (path, FileState::default())));
+        }
         if !marks.tainted.is_empty() && self.sources.0.iter().all(|(known, _)| *known != marks.source) {
             self.sources.0.truncate(SOURCES_MAX - 1);
             self.sources.0.push_front((marks.source, shown(&action.name)));
