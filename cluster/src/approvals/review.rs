@@ -8,10 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nethical_audit::leaf::{LeafEvent, LeafV1};
-use nethical_audit_store::body::BodyV1;
+use nethical_audit_store::body::{BodyV1, RequiredApproversV1};
 use nethical_ledger::approval::Approval;
 use nethical_ledger::outcome::ApprovalState;
-use nethical_policy::RuleText;
 use nethical_policy::grants::scope_of;
 use nethical_protocol::api::{
     ApprovalList, ApprovalQuery, ApprovalScope, ApprovalView, GrantScope, check_bytes, check_name,
@@ -131,9 +130,8 @@ pub(super) async fn check_not_own(approvals: &Approvals, approver: &str, id: Dec
 /// Checks that the caller may decide this approval. For every escalating rule that names approver
 /// groups, the caller must belong to at least one of those groups.
 ///
-/// An approval can outlive the bundle that created it. The rules with the same ids in the active
-/// bundles then apply, because the approval can only be used if their groups are unchanged. If a rule
-/// no longer exists, its groups are unknown, and the approval can only be denied.
+/// An approval can outlive both its bundles and, after an erasure, its audit body. Either one names the
+/// groups. If both are gone, the approval can only be denied.
 async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId, approves: bool) -> Result<(), Problem> {
     let found = approvals.reader.record(id.log.group, id.leaf_index).await?;
     let leaf = found.records.first().and_then(|(bytes, _)| LeafV1::decode(bytes).ok());
@@ -148,12 +146,17 @@ async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId, 
         )
         .retry_after_ms(200));
     }
-    let bundles = view.bundles_of(&escalated).or_else(|| view.active_bundles(escalated.tenant));
-    let rules: Vec<RuleText> = escalated.rules.iter().filter_map(|rule| bundles.as_ref()?.describe(*rule)).collect();
-    if approves && rules.len() < escalated.rules.len() {
-        let detail = format!("a rule that required approval {id} no longer exists; submit the action again");
+    let rules = if let Some(bundles) = view.bundles_of(&escalated) {
+        RequiredApproversV1::of(&bundles, &escalated.rules)
+    } else if let (_, Some(BodyV1::Decision { seen, .. })) = recorded(&approvals.reader, id).await? {
+        seen.approvers
+    } else if approves {
+        let detail =
+            format!("approval {id} can only be denied, because its action and its policy are no longer stored");
         return Err(Problem::new(Code::ApprovalExpired, detail));
-    }
+    } else {
+        return Ok(());
+    };
 
     // Ignore the approver groups of an API key that the tenant created after the escalation.
     // Otherwise a tenant's administrator could create a key in the required group and approve the
@@ -162,18 +165,18 @@ async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId, 
     // A group that the cluster's policy names belongs to the cluster, so a key that the tenant
     // created is never a member, however old it is. The group decides this, and not the recorded
     // rule, because a tenant's rule with the same groups may stand in for the cluster's rule.
-    let of_cluster = bundles.map(|bundles| bundles.cluster);
-    let is_of_cluster = |group: &str| of_cluster.as_ref().is_some_and(|bundle| bundle.names_approver_group(group));
     let is_tenant_made = caller.minted_at != ControlRevision(0);
-    let counts = |group: &str| if is_of_cluster(group) { !is_tenant_made } else { is_older };
-    let is_member = |group: &Arc<str>| caller.groups.iter().any(|own| **own == **group) && counts(group);
-    match rules.iter().find(|rule| !rule.approvers.is_empty() && !rule.approvers.iter().any(is_member)) {
+    let is_member = |rule: &RequiredApproversV1| {
+        let counts = |group: &String| if rule.cluster_groups.contains(group) { !is_tenant_made } else { is_older };
+        rule.groups.iter().any(|group| caller.groups.contains(group) && counts(group))
+    };
+    match rules.iter().find(|rule| !is_member(rule)) {
         None => Ok(()),
         Some(rule) => Err(forbidden(format!(
             "rule `{}` requires the approver to be a member of {}; if the tenant created your API key, its groups \
              do not count for groups in the cluster's policy, or for approvals that are older than the key",
-            rule.id,
-            rule.approvers.join(" or ")
+            rule.rule,
+            rule.groups.join(" or ")
         ))),
     }
 }

@@ -367,12 +367,6 @@ impl ControlView {
         are_all_known.then_some(bundles)
     }
 
-    /// Returns the active bundles of the cluster and of a tenant, if this node has them.
-    pub fn active_bundles(&self, tenant: KeyedId) -> Option<DecidingBundles> {
-        let tenant = self.tenant_bundle_at(tenant, self.revision())?.parsed().ok()?;
-        Some(DecidingBundles { cluster: self.policy()?.1, tenant })
-    }
-
     /// Returns the policy rules that determined the verdict of a recorded decision. Rules that this
     /// node does not have are omitted.
     pub fn rules_of(&self, recorded: &DecisionLeaf) -> Vec<RuleText> {

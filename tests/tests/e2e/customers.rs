@@ -128,13 +128,15 @@ fn an_approval_outlives_its_bundle_and_still_needs_another_manager() {
     let listed = shop.run("approval list --tenant shop --user ben");
     assert!(listed["approvals"][0]["user"] == "ben" && listed["approvals"][1].is_null(), "{listed}");
 
-    // A tenant stores only eight bundles.
-    for threshold in 101..111 {
+    // These edits displace the original bundle from the history, and the last one removes the groups.
+    for threshold in 101..118 {
         shop.activate(&RULES.replace("> 100", &format!("> {threshold}")));
     }
+    shop.activate(&RULES.replace(r#"@approvers("managers")"#, ""));
     for key in [&clerk, &ann] {
         assert_eq!(shop.approve(key, &asked_by_ann)["code"], "forbidden");
     }
+    shop.activate(&RULES.replace("> 100", "> 120"));
     assert_eq!(shop.approve(&max, &asked_by_ann)["state"], "approved");
     assert_eq!(shop.decide(&of_ben)["verdict"], "escalate");
     assert_eq!(shop.decide(&of_ann)["verdict"], "allow");

@@ -13,7 +13,7 @@ use nethical_analysis::{Analysis, Effects, Finding, Footprint, QueriedTools, Val
 use nethical_ledger::command::EvaluationV1;
 use nethical_ledger::outcome::RiskTier;
 use nethical_ledger::quota::band::QuotaLevel;
-use nethical_policy::{AgentFacts, Bundle, LocalTime};
+use nethical_policy::{AgentFacts, Bundle, DecidingBundles, LocalTime};
 use nethical_protocol::action::price::Price;
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::api::ApprovalScope;
@@ -106,6 +106,8 @@ pub struct PolicyFactsV1 {
     /// Keyed id of the user of an escalated action, who may not approve it. The stored name cannot be
     /// compared, because it may be redacted.
     pub requested_for: KeyedId,
+    /// The groups that must approve an escalated action. The approval may outlive its bundles.
+    pub approvers: Vec<RequiredApproversV1>,
     /// The time in the tenant's time zone.
     pub time: LocalTime,
     /// The quota level of each limit, by limit id. The level indicates how much of the limit was
@@ -295,6 +297,31 @@ impl BodyV1 {
     }
 }
 
+/// The groups in one rule's `@approvers`. The approver must belong to at least one of them.
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct RequiredApproversV1 {
+    /// Id of the rule.
+    pub rule: String,
+    /// Names of the groups.
+    pub groups: Vec<String>,
+    /// Those of `groups` that the cluster's bundle names in any rule.
+    pub cluster_groups: Vec<String>,
+}
+
+impl RequiredApproversV1 {
+    /// Returns the requirements of the rules with these hashes.
+    pub fn of(bundles: &DecidingBundles, rules: &[[u8; 8]]) -> Vec<Self> {
+        let mut required = Vec::new();
+        for rule in rules.iter().filter_map(|rule| bundles.describe(*rule)).filter(|rule| !rule.approvers.is_empty()) {
+            let groups: Vec<String> = rule.approvers.iter().map(ToString::to_string).collect();
+            let cluster_groups =
+                groups.iter().filter(|group| bundles.cluster.names_approver_group(group)).cloned().collect();
+            required.push(Self { rule: rule.id.to_string(), groups, cluster_groups });
+        }
+        required
+    }
+}
+
 /// The JSON form of an action's user.
 #[derive(Serialize)]
 struct UserView<'a> {
@@ -379,6 +406,7 @@ mod tests {
         let grant = GrantFactsV1 { targets: vec![KeyedId([5; 16])], refusal: String::new(), covered_by: vec![6] };
         let seen = PolicyFactsV1 {
             requested_for: KeyedId::NONE,
+            approvers: Vec::new(),
             status,
             tier,
             risk: 600,

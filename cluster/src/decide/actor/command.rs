@@ -14,7 +14,7 @@ use std::sync::Arc;
 use nethical_analysis::Analysis;
 use nethical_analysis::detect::external::ExternalScan;
 use nethical_analysis::detect::{DETECTORS_VERSION, Detectors};
-use nethical_audit_store::body::{AnalysisFactsV1, BodyV1, PolicyFactsV1, ShadowV1};
+use nethical_audit_store::body::{AnalysisFactsV1, BodyV1, PolicyFactsV1, RequiredApproversV1, ShadowV1};
 use nethical_ledger::command::{
     ActorKeys, ApprovalClaimV1, ApprovalInputV1, ApprovalPatternV1, BillingV1, CommandV1, CostV1, DecideV1,
     EvaluationV1, HeaderV1, Requester, VerdictOrAllow,
@@ -185,6 +185,7 @@ impl Builder {
             let (recorded, claim) = grants::look_up(view.grants(), tenant, action, causes);
             review.is_grantable = !recorded.targets.is_empty();
             review.grant = claim;
+            seen.approvers = RequiredApproversV1::of(&bundles, &evaluated.evaluation.rules);
             seen.requested_for = tenant.requester_id(&action.user);
             seen.grant = Some(Box::new(recorded));
         }
