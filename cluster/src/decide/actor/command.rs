@@ -238,9 +238,15 @@ impl Builder {
         actor: ActorKeys,
         tool: &'t ToolMatcher,
     ) -> Subject<'t> {
+        // An agent chooses its own session ids, so even an unverified user may stand in for one.
+        let session = if action.session.is_empty() && action.is_self_reported {
+            self.id(tenant, "unverified user", &action.user)
+        } else {
+            self.id(tenant, "session", &action.session)
+        };
         Subject {
             actor,
-            session: self.id(tenant, "session", &action.session),
+            session,
             cohort: self.id(tenant, "cohort", &action.cohort),
             tool: tool.id,
             also: &tool.also,

@@ -88,7 +88,7 @@ impl ActionRequest {
 
 /// Returns the name of an action's session, which is its user if it has no session id.
 pub fn session_name(action: &Action) -> &str {
-    if action.session.is_empty() { action.verified_user() } else { &action.session }
+    if action.session.is_empty() { &action.user } else { &action.session }
 }
 
 /// A message to an agent's actor.
