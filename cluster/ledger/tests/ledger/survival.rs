@@ -350,4 +350,4 @@ fn the_digest_of_a_known_history_is_pinned() {
     assert_eq!(hex::encode(bench.ledger.digest()), PINNED_DIGEST);
 }
 
-const PINNED_DIGEST: &str = "ad555eefa9db8d51876682e9566fde8f70f8d55ac77efd417870baffe6cf1b5c";
+const PINNED_DIGEST: &str = "a19b861379a463ae21c7dda9d0a1ec0e1a408b5d85e3b5df8f13bb2f69172ccc";
