@@ -29,7 +29,6 @@ use nethical_protocol::version::ClusterVersion;
 
 use crate::delivery::{CursorV1, NoticeV1};
 use crate::file_state::FileState;
-use crate::sessions::SessionKey;
 use crate::subject::{BodyEncryptionV1, KeyUseV1, PunctureV1, RewrapV1, RotationV1};
 
 impl HeaderV1 {
@@ -533,11 +532,6 @@ impl DecideV1 {
     /// Returns the owner of the action's approval or reservation.
     pub fn requester(&self) -> Requester {
         Requester::new(self.actor, self.session, self.user)
-    }
-
-    /// Returns the key of the action's session.
-    pub fn session_key(&self) -> SessionKey {
-        SessionKey::new(self.actor, self.session, self.user)
     }
 
     /// Returns `true` if any of the action's costs is reserved.

@@ -56,6 +56,13 @@ impl SessionKey {
     }
 }
 
+impl DecideV1 {
+    /// Returns the key of the action's session.
+    pub fn session_key(&self) -> SessionKey {
+        SessionKey::new(self.actor, self.session, self.user)
+    }
+}
+
 /// The stored state of one session.
 #[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(crate) struct SessionEntry {
