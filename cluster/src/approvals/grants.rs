@@ -18,6 +18,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId};
 use nethical_protocol::limits::{GRANT_TTL_S_DEFAULT, GRANT_TTL_S_MAX, GRANTS_PER_TENANT_MAX, REASON_BYTES_MAX};
 
+use crate::approvals::leader::check_not_own;
 use crate::approvals::{Approvals, grant_reason, review};
 use crate::audit::reader::entry::{recorded, stored};
 use crate::audit::reader::open_body::{self, Opened};
@@ -58,7 +59,7 @@ pub async fn create(
         return Err(refuse("the audit record contains no readable action"));
     };
     let scope = review::grantable(&approvals, body).map_err(|why| refuse(&why))?;
-    review::check_not_own(&approvals, &approver, id).await?;
+    check_not_own(&approvals, &approver, id).await?;
     let tenant = action.tenant.clone();
     let targets = seen.grant.as_ref().map(|recorded| recorded.targets.clone()).unwrap_or_default();
     let encrypted = grant_reason::encrypt(&approvals, id, &reason).await?;

@@ -15,6 +15,7 @@ use nethical_ledger::approval::{Approval, ApprovalKey};
 use nethical_ledger::command::{ActorKeys, ApprovalDecisionV1, ApprovalPatternV1, ApprovalScopeV1, HeaderV1};
 use nethical_ledger::outcome::{ApprovalState, OutcomeV1};
 use nethical_protocol::api::ApprovalScope;
+use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonFields, unknown};
 use nethical_protocol::ids::{DecisionId, KeyedId, NodeId, Slot};
@@ -23,7 +24,6 @@ use nethical_protocol::time::rfc3339;
 
 use crate::approvals::Approvals;
 use crate::approvals::messages::{ApprovalsRequestV1, ApprovalsResponseV1, ResolveApprovalRequestV1, ReviewResponseV1};
-use crate::approvals::review::check_not_own;
 use crate::audit::reader::details::id_of;
 use crate::audit::reader::entry::{recorded, stored};
 use crate::audit::reader::subject_keys::{is_erased, person_of};
@@ -92,6 +92,22 @@ async fn resolve_as_leader(
         _ => return Err(approval_not_found(request.approval)),
     };
     Ok((approval()?, replayed))
+}
+
+/// Checks that the action of decision `id` was not requested on behalf of the approver (separation
+/// of duties). A name from single sign-on, such as `corp:ann`, also matches the user `ann`.
+///
+/// # Errors
+/// Returns `forbidden` if the approver is the action's user, whether or not the user is verified.
+pub(super) async fn check_not_own(approvals: &Approvals, approver: &str, id: DecisionId) -> Result<(), Problem> {
+    let (_, body) = recorded(&approvals.reader, id).await?;
+    let Some(BodyV1::Decision { action, seen, .. }) = body else { return Ok(()) };
+    let tenant = approvals.rules.tenant(&action.tenant)?;
+    let without_issuer = approver.split_once(':').map(|(_, name)| name).filter(|name| !name.is_empty());
+    if [approver].into_iter().chain(without_issuer).any(|name| tenant.requester_id(name) == seen.requested_for) {
+        return Err(forbidden(format!("action {id} was requested for {approver}, so another person must approve it")));
+    }
+    Ok(())
 }
 
 /// Converts the requested scope of an approval to keyed ids. The scope can *widen* the approval to

@@ -111,22 +111,6 @@ pub(super) fn approver_name(caller: &Caller, typed: String) -> Result<String, Pr
     Ok(name)
 }
 
-/// Checks that the action of decision `id` was not requested on behalf of the approver (separation
-/// of duties). A name from single sign-on, such as `corp:ann`, also matches the user `ann`.
-///
-/// # Errors
-/// Returns `forbidden` if the approver is the action's user, whether or not the user is verified.
-pub(super) async fn check_not_own(approvals: &Approvals, approver: &str, id: DecisionId) -> Result<(), Problem> {
-    let (_, body) = recorded(&approvals.reader, id).await?;
-    let Some(BodyV1::Decision { action, seen, .. }) = body else { return Ok(()) };
-    let tenant = approvals.rules.tenant(&action.tenant)?;
-    let without_issuer = approver.split_once(':').map(|(_, name)| name).filter(|name| !name.is_empty());
-    if [approver].into_iter().chain(without_issuer).any(|name| tenant.requester_id(name) == seen.requested_for) {
-        return Err(forbidden(format!("action {id} was requested for {approver}, so another person must approve it")));
-    }
-    Ok(())
-}
-
 /// Checks that the caller may decide this approval. For every escalating rule that names approver
 /// groups, the caller must belong to at least one of those groups.
 ///
