@@ -19,7 +19,14 @@ use crate::files::{new_admin_token, replace};
 #[derive(Debug)]
 pub struct DevDirectory {
     dir: PathBuf,
-    _lock: File,
+    lock: File,
+}
+
+impl Drop for DevDirectory {
+    fn drop(&mut self) {
+        // Closing the file is not enough: a child process shares the lock between `fork` and `exec`.
+        let _ = self.lock.unlock();
+    }
 }
 
 impl DevDirectory {
@@ -42,7 +49,7 @@ impl DevDirectory {
         }
         lock.set_len(0).context("writing the lock file")?;
         lock.write_all(std::process::id().to_string().as_bytes()).context("writing the lock file")?;
-        Ok(Self { dir, _lock: lock })
+        Ok(Self { dir, lock })
     }
 
     /// Returns the absolute path of the directory.
