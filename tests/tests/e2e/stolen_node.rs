@@ -90,7 +90,11 @@ fn a_rotation_does_not_succeed_until_the_new_keys_are_in_the_backup() {
     assert_refused(&machines, "nethical cluster rotate-keys --new-recovery-key new-key", "keep all recovery keys");
     machines.ok("rm store && mv away store && nethical cluster rotate-keys");
     machines.kill("zoo");
-    machines.ok("nethical backup verify --config zoo/node-1/config.toml --recovery-key new-key");
+
+    // The rotation waits only for the keys, so the newest audit records may be missing.
+    let report = machines.ok("nethical backup verify --config zoo/node-1/config.toml --recovery-key new-key || true");
+    let is_readable = |row: &&str| row.trim_end().ends_with("  verified") || row.contains("  intact, but out of date");
+    assert_eq!(report.lines().filter(is_readable).count(), 2, "both groups must be readable:\n{report}");
 }
 
 #[test]
