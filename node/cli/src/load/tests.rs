@@ -97,10 +97,16 @@ async fn a_closed_loop_respects_the_in_flight_limit() {
 
 #[tokio::test]
 async fn a_closed_loop_is_not_held_back_by_the_timer() {
-    // With 128 in-flight requests of 10 ms each, the expected rate is 12,800 per second. Sending
-    // one request per timer tick would reach only 1,000 per second.
-    let driven = drive(slow(10, 0), plan(0.0, 1, 128, 500), Arc::default()).await.expect("driven");
-    assert!(driven.summary.submitted > 1_500, "{}", driven.summary.submitted);
+    // The loop is polled only once, so it would stop at its first wait for a timer.
+    let decider = slow(60_000, 0);
+    let mut driving = Box::pin(drive(decider.clone(), plan(0.0, 1, 16, 60_000), Arc::default()));
+    assert!(futures::poll!(&mut driving).is_pending());
+
+    // Give each request's task a turn.
+    for _ in 0..16 {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(decider.calls.load(std::sync::atomic::Ordering::Relaxed), 16);
 }
 
 #[test]
