@@ -14,8 +14,8 @@ use crate::agents::messages::{
 use crate::api::Handlers;
 use crate::audit::reader::AuditReader;
 use crate::control::ControlClient;
+use crate::decide::agent_names::AgentNames;
 use crate::decide::keys::Keys;
-use crate::decide::observers::Observers;
 use crate::replicas::LocalReplicas;
 use crate::replicas::leaders::{group_of_agent, read_owner};
 use crate::rules::cache::Rules;
@@ -34,7 +34,7 @@ pub struct Agents {
     pub topology: Arc<TopologyWatch>,
     pub rules: Arc<Rules>,
     pub keys: Arc<Keys>,
-    pub observers: Arc<Observers>,
+    pub agent_names: Arc<AgentNames>,
     pub replicas: Arc<LocalReplicas>,
     pub control: Arc<ControlClient>,
     pub reader: Arc<AuditReader>,

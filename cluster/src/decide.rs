@@ -10,9 +10,9 @@ use std::sync::Arc;
 use nethical_env::Env;
 use nethical_protocol::error::Problem;
 
+use crate::decide::agent_names::AgentNames;
 use crate::decide::external::ExternalDetector;
 use crate::decide::keys::Keys;
-use crate::decide::observers::Observers;
 use crate::decide::scheduler::Scheduler;
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
@@ -23,10 +23,10 @@ use crate::runtime::options::Options;
 use crate::runtime::topology::TopologyWatch;
 
 pub mod actor;
+pub mod agent_names;
 pub mod apply;
 pub mod external;
 pub mod keys;
-pub mod observers;
 pub mod propose;
 pub mod replica;
 pub mod reply;
@@ -44,7 +44,7 @@ pub struct LeaderContext {
     pub backup: Arc<BackupState>,
     pub rules: Arc<Rules>,
     pub keys: Arc<Keys>,
-    pub observers: Arc<Observers>,
+    pub agent_names: Arc<AgentNames>,
     pub detector: Arc<ExternalDetector>,
     pub scheduler: Scheduler,
 }

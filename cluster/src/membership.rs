@@ -19,7 +19,6 @@ use crate::audit::signing::CheckpointSigner;
 use crate::control::ControlClient;
 use crate::decide::LeaderContext;
 use crate::decide::keys::Keys;
-use crate::decide::observers::Observers;
 use crate::membership::join::Ready;
 use crate::membership::lag::LagMonitor;
 use crate::membership::messages::{
@@ -77,7 +76,6 @@ pub struct Membership {
     pub rpc: Arc<Rpc>,
     pub rules: Arc<Rules>,
     pub keys: Arc<Keys>,
-    pub observers: Arc<Observers>,
     pub context: Arc<LeaderContext>,
     pub replicas: Arc<LocalReplicas>,
     pub control: Arc<ControlClient>,

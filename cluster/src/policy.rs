@@ -26,8 +26,6 @@ use crate::rules::compiled::{Owner, Prepared};
 use crate::rules::tenant_policies::BundleChangeV1;
 use crate::rules::validation::refusal;
 use crate::rules::{ControlCommandV1, invalid};
-use crate::runtime::report::reports;
-use crate::runtime::rpc::Rpc;
 use crate::runtime::topology::TopologyWatch;
 
 pub mod bundles;
@@ -43,7 +41,6 @@ const QUEUE_WAIT_MAX: Duration = Duration::from_secs(10);
 pub struct Policies {
     pub topology: Arc<TopologyWatch>,
     pub prepared: Arc<Prepared>,
-    pub rpc: Arc<Rpc>,
     pub rules: Arc<Rules>,
     pub control: Arc<ControlClient>,
     pub reader: Arc<AuditReader>,
@@ -73,24 +70,16 @@ impl Policies {
 pub fn register(policy: &Arc<Policies>, handlers: &mut Handlers) {
     handlers
         .of(policy)
-        .on(|policy, _, GetPolicy { query }| in_force(policy, query.tenant))
+        .on(async |policy, _, GetPolicy { query }| in_force(&policy, query.tenant.as_deref()))
         .on(|policy, by, PutPolicy { query, body }| put(policy, by, query, body))
         .on(|policy, by, RollbackPolicy { query }| rollback(policy, by, query.tenant))
-        .on(async |policy, by, ShadowPolicy { body }| {
-            commit(
-                policy.control.clone(),
-                by,
-                ControlCommandV1::ShadowPolicy { digest: body.digest.as_deref().map(parse).transpose()? },
-            )
-            .await
-        })
         .on(async |policy, _, ReplayPolicy { query, body }| {
             let text = bundle(&policy, query.tenant.as_deref(), &body)?;
             replay::replay(policy, query, text).await
         })
         .on(|policy, _, CheckPolicy { query, body }| draft::check(policy, query.tenant, body))
         .on(|policy, _, ExplainDecision { decision_id }| explain::explain(policy, decision_id))
-        .on(|policy, _, ListPolicies { query }| list(policy, query.tenant))
+        .on(async |policy, _, ListPolicies { query }| list(&policy, query.tenant.as_deref()))
         .on(|policy, by, StorePolicy { query, body }| store(policy, by, query.tenant, body))
         .on(async |policy, _, GetStoredPolicy { digest, query }| kept(&policy, query.tenant.as_deref(), &digest))
         .on(async |policy, by, RemovePolicy { digest, query }| {
@@ -99,22 +88,18 @@ pub fn register(policy: &Arc<Policies>, handlers: &mut Handlers) {
         .on(|policy, by, ActivatePolicy { digest, query }| activate(policy, by, digest, query));
 }
 
-async fn in_force(policy: Arc<Policies>, tenant: Option<String>) -> Result<PolicyView, Problem> {
-    if let Some(tenant) = tenant {
-        return tenants::in_force(&policy.rules, &tenant);
+fn in_force(policy: &Policies, tenant: Option<&str>) -> Result<PolicyView, Problem> {
+    match tenant {
+        Some(tenant) => tenants::in_force(&policy.rules, tenant),
+        None => bundles::in_force(&policy.rules.view()),
     }
-    let view = policy.rules.view();
-    let reports = if view.store().canary().is_some() { reports(&policy.rpc).await } else { Vec::new() };
-    bundles::in_force(&view, &reports)
 }
 
-async fn list(policy: Arc<Policies>, tenant: Option<String>) -> Result<PolicyList, Problem> {
-    if let Some(tenant) = tenant {
-        return tenants::list(&policy.rules, &tenant);
+fn list(policy: &Policies, tenant: Option<&str>) -> Result<PolicyList, Problem> {
+    match tenant {
+        Some(tenant) => tenants::list(&policy.rules, tenant),
+        None => Ok(bundles::list(&policy.rules.view())),
     }
-    let view = policy.rules.view();
-    let reports = if view.shadow().is_some() { reports(&policy.rpc).await } else { Vec::new() };
-    Ok(bundles::list(&view, &reports))
 }
 
 fn kept(policy: &Policies, tenant: Option<&str>, digest: &str) -> Result<PolicyView, Problem> {
@@ -142,7 +127,7 @@ async fn store(
 async fn put(
     policy: Arc<Policies>,
     by: Arc<Caller>,
-    query: PutPolicyQuery,
+    query: ActivateQuery,
     text: String,
 ) -> Result<Activation, Problem> {
     let tenant = query.tenant.as_deref();
@@ -150,7 +135,7 @@ async fn put(
         catch_up(&policy).await?;
     }
     let text = bundle(&policy, tenant, &text)?;
-    let replay = assess(&policy, tenant, Candidate::Text(&text), 100, query.force).await?;
+    let replay = assess(&policy, tenant, Candidate::Text(&text), query.force).await?;
     Ok(Activation { ack: change(policy, by, query.tenant, BundleChangeV1::Put(text)).await?, replay })
 }
 
@@ -160,31 +145,20 @@ async fn activate(
     digest: String,
     query: ActivateQuery,
 ) -> Result<Activation, Problem> {
-    if query.tenant.is_some() && query.canary_percent.is_some() {
-        return Err(Problem::new(
-            Code::InvalidChange,
-            "only a cluster bundle can be activated as a canary; omit the tenant or the canary percentage",
-        ));
-    }
     let tenant = query.tenant.as_deref();
-    let percent = query.canary_percent.unwrap_or(100);
     if !query.force {
         catch_up(&policy).await?;
     }
-    let replay = assess(&policy, tenant, Candidate::Stored(&digest), percent, query.force).await?;
+    let replay = assess(&policy, tenant, Candidate::Stored(&digest), query.force).await?;
     let digest = parse(&digest)?;
-    let ack = match query.canary_percent {
-        None => change(policy, by, query.tenant, BundleChangeV1::Activate(digest)).await,
-        Some(percent) => commit(policy.control.clone(), by, ControlCommandV1::CanaryBundle { digest, percent }).await,
-    };
-    Ok(Activation { ack: ack?, replay })
+    Ok(Activation { ack: change(policy, by, query.tenant, BundleChangeV1::Activate(digest)).await?, replay })
 }
 
-/// Ends the canary, or activates the previous bundle. It reports the effects like any activation,
-/// but no check can refuse it, so that it remains usable in an emergency.
+/// Activates the previous bundle. It reports the effects like any activation, but no check can
+/// refuse it, so that it remains usable in an emergency.
 async fn rollback(policy: Arc<Policies>, by: Arc<Caller>, tenant: Option<String>) -> Result<Activation, Problem> {
     let is_current = sync::catch_up(&policy.control).await;
-    let mut replay = assess(&policy, tenant.as_deref(), Candidate::Rollback, 100, true).await?;
+    let mut replay = assess(&policy, tenant.as_deref(), Candidate::Rollback, true).await?;
     if !is_current {
         replay.message += "; this report may be outdated, because this node could not confirm which policy was active";
     }
@@ -202,8 +176,8 @@ pub(crate) enum Candidate<'a> {
     Rollback,
 }
 
-/// Reports the effects of activating `candidate` for `percent` percent of the agents. Every
-/// activation calls this function, so that none removes protection without saying so.
+/// Reports the effects of activating `candidate`. Every activation calls this function, so that
+/// none removes protection without saying so.
 ///
 /// # Errors
 /// Returns `not-found` for an unknown digest. Unless `force` is set, it also validates the bundle,
@@ -212,7 +186,6 @@ pub(crate) async fn assess(
     policy: &Policies,
     tenant: Option<&str>,
     candidate: Candidate<'_>,
-    percent: u8,
     force: bool,
 ) -> Result<ReplaySummary, Problem> {
     // Looking up a stored bundle may update this node's view, so do that first.
@@ -233,7 +206,7 @@ pub(crate) async fn assess(
     } else {
         let valid = policy.control.validator().validate(Owner::of(tenant), text).await?;
         layering::check(tenant, replaced, text)?;
-        activation::check(policy, tenant, valid, percent).await?
+        activation::check(policy, tenant, valid).await?
     };
     Ok(layering::summarize(replaced, text, summary))
 }

@@ -26,7 +26,7 @@ use crate::replicas::leaders::call_leader;
 use crate::revert::plan::Step;
 use crate::rules::ControlCommandV1;
 use crate::rules::tenant_policies::BundleChangeV1;
-use crate::rules::undo::{PreviousValueV1, UndoV1};
+use crate::rules::undo::UndoV1;
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 mod plan;
@@ -103,18 +103,8 @@ impl Reverts {
         let mut taken: Vec<RevertStep> = Vec::new();
         let steps = plan::steps(&self.control.rules.view(), record, at_ns);
         for Step { rule, from, to, change, message } in steps {
-            // A canary or shadow bundle was chosen to run alongside a particular active bundle. If
-            // restoring the active bundle failed, the canary and shadow bundles are therefore not
-            // restored either.
-            let has_failed = |step: &RevertStep| matches!(step.state, RevertState::Refused | RevertState::Unknown);
-            let lacks_policy = matches!(record.before, PreviousValueV1::ClusterPolicy { .. })
-                && taken.iter().any(|step| step.rule == plan::POLICY && has_failed(step));
             let (state, message) = match change {
                 None => (RevertState::Refused, message),
-                Some(_) if lacks_policy => (
-                    RevertState::Refused,
-                    "this step was skipped because the active policy was not reverted".to_owned(),
-                ),
                 Some(change) => match self.take(caller, request, change).await {
                     Ok((ack, effects)) => {
                         let state = match ack {
@@ -144,11 +134,11 @@ impl Reverts {
         mut change: ChangeRulesV1,
     ) -> Result<(Option<ControlAck>, String), Problem> {
         authorize(caller, &change)?;
-        let effects = if let Some((tenant, digest, percent)) = activation(&change) {
+        let effects = if let Some((tenant, digest)) = activation(&change) {
             let digest = hex::encode(digest);
-            assess(&self.policy, tenant, Candidate::Stored(&digest), percent, request.force).await?.message
+            assess(&self.policy, tenant, Candidate::Stored(&digest), request.force).await?.message
         } else if let ChangeRulesV1::TenantPolicy(tenant, BundleChangeV1::Deactivate) = &change {
-            assess(&self.policy, Some(tenant.as_str()), Candidate::Text(""), 100, true).await?.message
+            assess(&self.policy, Some(tenant.as_str()), Candidate::Text(""), true).await?.message
         } else {
             String::new()
         };
@@ -190,13 +180,11 @@ impl Reverts {
     }
 }
 
-/// If `change` activates a bundle, returns the tenant, the bundle's digest and the percentage of
-/// agents that it applies to.
-fn activation(change: &ChangeRulesV1) -> Option<(Option<&str>, &[u8; 32], u8)> {
+/// If `change` activates a bundle, returns the tenant and the bundle's digest.
+fn activation(change: &ChangeRulesV1) -> Option<(Option<&str>, &[u8; 32])> {
     match change {
-        ChangeRulesV1::TenantPolicy(tenant, BundleChangeV1::Activate(digest)) => Some((Some(tenant), digest, 100)),
-        ChangeRulesV1::Command(ControlCommandV1::ActivateBundle { digest }) => Some((None, digest, 100)),
-        ChangeRulesV1::Command(ControlCommandV1::CanaryBundle { digest, percent }) => Some((None, digest, *percent)),
+        ChangeRulesV1::TenantPolicy(tenant, BundleChangeV1::Activate(digest)) => Some((Some(tenant), digest)),
+        ChangeRulesV1::Command(ControlCommandV1::ActivateBundle { digest }) => Some((None, digest)),
         _ => None,
     }
 }
@@ -215,8 +203,7 @@ fn authorize(caller: &Caller, change: &ChangeRulesV1) -> Result<(), Problem> {
             }
             Command::RemoveLimit { tenant, id, .. } => RemoveLimit { tenant, id }.authorize(caller),
             Command::PutQuarantine(body) => PutQuarantineRules { body }.authorize(caller),
-            Command::ActivateBundle { .. } | Command::CanaryBundle { .. } => activate(None).authorize(caller),
-            Command::ShadowPolicy { .. } => ShadowPolicy { body: ShadowRequest { digest: None } }.authorize(caller),
+            Command::ActivateBundle { .. } => activate(None).authorize(caller),
             _ => Err(forbidden("a revert cannot make this kind of change")),
         },
         _ => Err(forbidden("a revert cannot make this kind of change")),

@@ -130,24 +130,12 @@ pub enum ControlCommandV1 {
         /// Digest of the bundle.
         digest: [u8; 32],
     },
-    /// Ends the canary rollout if there is one, and otherwise reactivates the previous bundle.
+    /// Reactivates the previous bundle.
     RollbackPolicy,
     /// Removes a stored bundle.
     RemoveBundle {
         /// Digest of the bundle.
         digest: [u8; 32],
-    },
-    /// Makes a stored bundle the shadow policy, which is evaluated but not enforced.
-    ShadowPolicy {
-        /// Digest of the bundle, or `None` to turn off the shadow policy.
-        digest: Option<[u8; 32]>,
-    },
-    /// Starts a canary rollout, in which a stored bundle is enforced on a percentage of agents.
-    CanaryBundle {
-        /// Digest of the bundle.
-        digest: [u8; 32],
-        /// Percentage of agents, from 1 to 100.
-        percent: u8,
     },
     /// Creates an always-allow grant.
     PutGrant {
@@ -268,8 +256,6 @@ impl ControlCommandV1 {
             Self::ActivateBundle { digest } => policies::commands::activate(bundles, digest),
             Self::RollbackPolicy => policies::commands::rollback(bundles),
             Self::RemoveBundle { digest } => policies::commands::remove(bundles, digest),
-            Self::ShadowPolicy { digest } => policies::commands::shadow(bundles, digest),
-            Self::CanaryBundle { digest, percent } => policies::commands::canary(bundles, digest, *percent),
             Self::PutGrant { grant, ttl_s } => grants::put(state, grant, *ttl_s),
             Self::RevokeGrant { id, tenant } => grants::revoke(state, *id, tenant.as_deref()),
             Self::PutQuarantine(spec) => quarantine::event_of(state, spec),
@@ -314,8 +300,6 @@ impl ControlCommandV1 {
                 | Self::ActivateBundle { .. }
                 | Self::RollbackPolicy
                 | Self::RemoveBundle { .. }
-                | Self::ShadowPolicy { .. }
-                | Self::CanaryBundle { .. }
                 | Self::PutGrant { .. }
                 | Self::RevokeGrant { .. }
                 | Self::PutQuarantine(_)
@@ -451,21 +435,6 @@ pub enum EventV1 {
         /// Digest of the bundle.
         digest: [u8; 32],
     },
-    /// The shadow policy was set or turned off.
-    PolicyShadowed {
-        /// Digest of the bundle, or `None` if the shadow policy was turned off.
-        digest: Option<[u8; 32]>,
-    },
-    /// A canary rollout was started or changed. A stored bundle replaces the active bundle for a
-    /// percentage of agents.
-    CanarySet {
-        /// Digest of the bundle.
-        digest: [u8; 32],
-        /// Percentage of agents, from 1 to 100.
-        percent: u8,
-    },
-    /// The canary rollout ended, so the active bundle applies to all agents again.
-    CanaryEnded,
     /// A person approved lifting a hold, but the hold stays active until more people approve.
     HoldVoiced {
         /// Revision that placed the hold.
@@ -617,10 +586,6 @@ impl EventV1 {
             Self::Policy { digest, .. } | Self::PolicyActivated { digest } => format!("{} activated", policy(digest)),
             Self::BundleStored { digest, .. } => format!("{} stored", policy(digest)),
             Self::BundleRemoved { digest } => format!("{} removed", policy(digest)),
-            Self::PolicyShadowed { digest: Some(digest) } => format!("{} set as the shadow policy", policy(digest)),
-            Self::PolicyShadowed { digest: None } => "shadow policy turned off".to_owned(),
-            Self::CanarySet { digest, percent } => format!("{} rolled out to {percent}% of agents", policy(digest)),
-            Self::CanaryEnded => "canary rollout ended".to_owned(),
             Self::Hold { spec, .. } => format!("hold placed in {}", or_cluster(spec.scope.tenant().unwrap_or(""))),
             Self::HoldVoiced { id, .. } => format!("approval to lift hold {id} recorded"),
             Self::HoldLifted { id, .. } => format!("hold {id} lifted"),
@@ -743,9 +708,7 @@ impl EventV1 {
         match self {
             Self::Hold { .. } => Some(EventType::HoldPlaced),
             Self::HoldLifted { .. } => Some(EventType::HoldLifted),
-            Self::Policy { .. } | Self::PolicyActivated { .. } | Self::CanarySet { .. } => {
-                Some(EventType::PolicyActivated)
-            }
+            Self::Policy { .. } | Self::PolicyActivated { .. } => Some(EventType::PolicyActivated),
             Self::TenantPolicy(event) if matches!(event.what, BundleEventV1::Activated { .. }) => {
                 Some(EventType::PolicyActivated)
             }

@@ -19,7 +19,7 @@ use nethical_protocol::ids::GroupId;
 use nethical_protocol::topology::Topology;
 
 use crate::control::ControlClient;
-use crate::decide::observers::Observers;
+use crate::decide::agent_names::AgentNames;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::LocalReplicas;
 use crate::runtime::rpc::rpcs;
@@ -47,7 +47,7 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 pub struct Splits {
     pub env: Env,
     pub topology: Arc<TopologyWatch>,
-    pub observers: Arc<Observers>,
+    pub agent_names: Arc<AgentNames>,
     pub replicas: Arc<LocalReplicas>,
     pub control: Arc<ControlClient>,
     /// Encoded copies of the control state that new partitions are currently fetching from this

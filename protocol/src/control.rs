@@ -441,15 +441,6 @@ pub enum ControlFact {
     HoldLifted(ControlRevision),
     /// The revision does not change any state that partitions store.
     Nothing,
-    /// A canary bundle now decides the actions of a percentage of agents.
-    PolicyCanary {
-        /// SHA-256 of the canary bundle's text.
-        digest: [u8; 32],
-        /// Percentage of agents that use the canary, from 1 to 100.
-        percent: u8,
-    },
-    /// The canary ended, so the active bundle applies to all agents.
-    PolicyCanaryEnded,
     /// A new set of automatic quarantine rules replaces the previous set.
     Quarantine(QuarantineFact),
     /// A data subject (an agent or a person) is erased. All data that has been encrypted with the

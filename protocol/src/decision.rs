@@ -390,8 +390,7 @@ pub struct AgentSummary {
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
 )]
 pub struct Revision {
-    /// The configuration revision in which the policy last changed. Activating a bundle counts as a
-    /// change, and so does changing the canary rollout.
+    /// The configuration revision that activated the cluster's policy bundle.
     pub policy: ControlRevision,
     /// The latest configuration revision that the agent's partition had applied.
     pub control: ControlRevision,
@@ -400,9 +399,6 @@ pub struct Revision {
     /// was used with it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub bundle: String,
-    /// Whether the canary bundle made the decision instead of the active bundle.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub canary: bool,
     /// SHA-256 of the tenant's own bundle, if one was active. The ids of its rules start with
     /// `tenant:`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

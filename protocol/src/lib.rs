@@ -11,7 +11,6 @@ mod word;
 pub mod action;
 pub mod api;
 pub mod binary;
-pub mod canary;
 pub mod charge;
 pub mod control;
 pub mod danger;

@@ -428,9 +428,8 @@ pub const SEARCH_TEXT_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const TEXT_BODIES_MAX: usize = 4_096;
 
 const _: () = {
-    // The store must always have room for the active, previous, canary and shadow bundles, plus a
-    // new bundle.
-    assert!(POLICY_BUNDLES_MAX >= 5 && POLICY_STORE_BYTES_MAX >= 5 * POLICY_BYTES_MAX);
+    // The store must always have room for the active and previous bundles, plus a new bundle.
+    assert!(POLICY_BUNDLES_MAX >= 3 && POLICY_STORE_BYTES_MAX >= 3 * POLICY_BYTES_MAX);
     // The hourly limit on an agent's approvals is enforced by counting the stored approvals, so
     // they must be kept for at least an hour.
     assert!(APPROVAL_KEPT_S >= 3_600 && APPROVAL_TTL_S_DEFAULT <= APPROVAL_TTL_S_MAX);

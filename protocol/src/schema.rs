@@ -53,7 +53,7 @@ words! {
     }
     ApprovalState { Pending, Approved, Denied, Expired, Used, Closed }
     BodyState { Erased, Expired, Unavailable }
-    BundleState { Active, Canary, Shadow, Previous, Stored }
+    BundleState { Active, Previous, Stored }
     EntryKind {
         Decision, Control, HoldPlaced, HoldLifted, EraOpened, ReservationEnded, ApprovalDecided, DenialsRepeated,
         SubjectsErased, Notice, Charge

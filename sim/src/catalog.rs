@@ -318,7 +318,6 @@ pub const KNOBS: &[(&str, &str)] = &[
 pub const SOMETIMES: &[&str] = &[
     "a body had expired",
     "a budget ran out",
-    "a canary bundle was used for a decision",
     "a checkpoint was cosigned by every replica",
     "a checkpoint was signed by two generations of the cluster's key",
     "a cluster was restored",

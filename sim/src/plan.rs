@@ -294,11 +294,6 @@ pub enum AdminOpKind {
         /// Whether to use the bundle that blocks data access.
         strict: bool,
     },
-    /// Start or end a canary rollout of the stricter policy.
-    Canary {
-        /// Percentage of agents; 0 ends the canary.
-        percent: u8,
-    },
     /// Simulate a prompt injection: an agent of the multi-partition tenant observes an email
     /// address and then tries to send email to it.
     Hijack {
@@ -444,20 +439,6 @@ pub enum AdminOpKind {
     RotateMasterKey,
 }
 
-impl AdminOpKind {
-    /// Returns an operation that either changes the policy for all agents, or starts or ends a
-    /// canary rollout.
-    ///
-    /// An even `at_ms` selects the policy change, and an odd one selects the canary. Drawing a
-    /// random number instead would change the plans that existing seeds generate.
-    pub fn of_policy(strict: bool, at_ms: u64) -> Self {
-        match at_ms % 2 {
-            0 => Self::Policy { strict },
-            _ => Self::Canary { percent: if strict { (at_ms % 100) as u8 + 1 } else { 0 } },
-        }
-    }
-}
-
 impl Plan {
     /// Returns the ids of all nodes.
     pub fn nodes(&self) -> Vec<NodeId> {
@@ -568,9 +549,6 @@ impl WorkSpec {
                 }
                 AdminOpKind::Purse { cap } => {
                     ensure!((1..=self.purse).contains(cap), "budget cap {cap} must be 1 to {}", self.purse);
-                }
-                AdminOpKind::Canary { percent } => {
-                    ensure!(*percent <= 100, "canary percent is {percent}, but must be at most 100");
                 }
                 AdminOpKind::HoldSession { approvers, .. } | AdminOpKind::HoldRegion { approvers, .. } => {
                     ensure!([0, 2].contains(approvers), "approvers is {approvers}, but must be 0 or 2");

@@ -393,9 +393,6 @@ pub struct DecideV1 {
     pub billing: BillingV1,
     /// Policy revision that was used to evaluate the action.
     pub policy_rev: ControlRevision,
-    /// Whether the action was evaluated by a canary bundle (policies that are being tried out on
-    /// some agents) instead of the active policy bundle.
-    pub by_canary: bool,
     /// Version of the agent state that policy evaluation saw
     /// ([`crate::ledger::Ledger::agent_version`]).
     pub agent_version: [u8; 8],

@@ -15,7 +15,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
-use nethical_protocol::canary::Canary;
 use nethical_protocol::control::Placement;
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
 use nethical_protocol::version::ClusterVersion;
@@ -81,20 +80,10 @@ const FIRST_LEAF: u64 = 1;
 /// The active policy bundle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ActivePolicy {
-    /// Revision of the configuration change that activated the bundle, or that last changed the
-    /// `canary` field.
+    /// Revision of the configuration change that activated the bundle.
     pub revision: ControlRevision,
     /// SHA-256 of the bundle's text.
     pub digest: [u8; 32],
-    /// A canary bundle that replaces the active bundle for a percentage of the agents.
-    pub canary: Option<Canary>,
-}
-
-impl ActivePolicy {
-    /// Returns `true` if this agent's actions are evaluated by the canary bundle.
-    pub fn is_canary_for(&self, agent: KeyedId) -> bool {
-        self.canary.is_some_and(|canary| canary.takes(agent))
-    }
 }
 
 /// The result of applying one command.

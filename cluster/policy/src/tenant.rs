@@ -41,8 +41,7 @@ impl Bundle {
 /// The bundles that together decide an action.
 #[derive(Debug, Clone)]
 pub struct DecidingBundles {
-    /// The cluster-wide bundle. This is either the active bundle or the canary bundle that is being
-    /// rolled out.
+    /// The cluster-wide bundle.
     pub cluster: Arc<Bundle>,
     /// The tenant's bundle, created with [`Bundle::for_tenant`], or `None` if the tenant has no
     /// bundle.

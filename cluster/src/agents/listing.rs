@@ -126,7 +126,7 @@ impl AgentsRequestV1 {
         check_handoffs_known(&replica.machine.lock().ledger, ended_below)?;
         let found = found.unwrap_or_default();
         if found.iter().any(|agent| agent.name.is_none()) {
-            agents.observers.agent_names.lack(group);
+            agents.agent_names.lack(group);
         }
         Ok(found)
     }

@@ -32,7 +32,7 @@ use crate::agents::Agents;
 use crate::agents::messages::{NameV1, NamesRequestV1, NamesResponseV1};
 use crate::audit::reader::open_body::{self, Opened};
 use crate::decide::actor::seal;
-use crate::decide::observers::agent_names::{EncryptedName, NameOrigin, NameSighting};
+use crate::decide::agent_names::{EncryptedName, NameOrigin, NameSighting};
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::{call_leader, confirmed_local_leader};
 use crate::rules::view::ControlView;
@@ -63,7 +63,7 @@ pub const AGENTS_READ: usize = 1_024;
 /// Stores the agent names that actors report. Runs until the node stops.
 pub async fn write(agents: Arc<Agents>) {
     loop {
-        let noted = agents.observers.agent_names.noted().await;
+        let noted = agents.agent_names.noted().await;
         keep_all(&agents, noted).await;
     }
 }
@@ -77,7 +77,7 @@ async fn keep_all(agents: &Arc<Agents>, noted: Vec<NameSighting>) {
 /// Encrypts and stores a name. Does nothing if the agent has no encryption key, or if a recent copy
 /// of the name is already stored.
 fn keep(agents: &Agents, named: &NameSighting) -> Option<()> {
-    let names = &agents.observers.agent_names;
+    let names = &agents.agent_names;
     let replica = agents.replicas.partition(named.group)?;
     let (generation, keys) = keys_of(agents, &replica, &named.key)?;
     let is_new = |kept: &EncryptedName| {
@@ -123,7 +123,7 @@ fn knows(replica: &PartitionReplica, key: &AgentKey) -> bool {
 /// that are no longer in the ledger.
 pub fn forget(agents: &Agents, replica: &PartitionReplica) {
     let is_kept = |key: &AgentKey, kept: &EncryptedName| knows(replica, key) && may_read(replica, key, kept);
-    agents.observers.agent_names.retain(replica.group.id(), is_kept);
+    agents.agent_names.retain(replica.group.id(), is_kept);
 }
 
 /// Looks up the names of one partition's agents.
@@ -149,7 +149,7 @@ impl Names {
     /// Like [`Self::of`], but also finds agents that were removed from the ledger after the last
     /// call to [`forget`].
     fn stored(&self, key: &AgentKey) -> Option<NameV1> {
-        let kept = self.agents.observers.agent_names.get(self.replica.group.id(), key)?;
+        let kept = self.agents.agent_names.get(self.replica.group.id(), key)?;
         if !may_read(&self.replica, key, &kept) {
             return None;
         }
@@ -181,14 +181,14 @@ pub async fn run(agents: Arc<Agents>, replica: Arc<PartitionReplica>) {
     let mut forgot = clock.now();
     while !replica.has_retired() {
         clock.tick(POLL_INTERVAL).await;
-        let is_crowded = agents.observers.agent_names.stored(replica.group.id()) > AGENTS_PER_GROUP_MAX;
+        let is_crowded = agents.agent_names.stored(replica.group.id()) > AGENTS_PER_GROUP_MAX;
         if is_crowded || clock.now().saturating_sub(forgot) >= FORGET_EVERY {
             forget(&agents, &replica);
             forgot = clock.now();
         }
         let Some(term) = replica.leader_state().map(|leader_state| leader_state.term) else { continue };
         let is_new = filled != term;
-        if is_new || (clock.now() >= next.0 && agents.observers.agent_names.take_missing_flag(replica.group.id())) {
+        if is_new || (clock.now() >= next.0 && agents.agent_names.take_missing_flag(replica.group.id())) {
             let wait = if is_new { FILL_AGAIN } else { next.1 };
             fill(&agents, &replica).await;
             filled = term;

@@ -30,9 +30,6 @@ use crate::rules::validation::refusal;
 use crate::rules::view::ControlView;
 use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1, ControlState, homes, invalid};
 
-/// The percentage of agents to which an applied policy applies.
-const ALL_AGENTS: u8 = 100;
-
 /// One change and the command that makes it.
 pub(super) struct Step {
     pub change: ItemChange,
@@ -329,12 +326,8 @@ impl Planner<'_> {
         let has_agents = tenant.map_or(view.tenant_count() > 0, |name| view.tenant(name).is_some());
         let mut message = String::new();
         if has_agents {
-            let effects =
-                assess(&self.features.policy, tenant, Candidate::Text(&bundle), ALL_AGENTS, self.request.force);
+            let effects = assess(&self.features.policy, tenant, Candidate::Text(&bundle), self.request.force);
             message = effects.await?.message;
-        }
-        if tenant.is_none() && view.store().canary().is_some() {
-            message += "\nthis ends the canary rollout";
         }
 
         let command = match tenant {

@@ -131,10 +131,7 @@ async fn complete(
     Ok(match request {
         ChangeRulesV1::Command(request) => {
             check_requestable(&request)?;
-            if let ControlCommandV1::ActivateBundle { digest }
-            | ControlCommandV1::ShadowPolicy { digest: Some(digest) }
-            | ControlCommandV1::CanaryBundle { digest, .. } = &request
-            {
+            if let ControlCommandV1::ActivateBundle { digest } = &request {
                 check_kept(client, control, digest).await?;
             }
             request

@@ -28,12 +28,12 @@ use nethical_protocol::sometimes;
 use nethical_raft::group::ProposeError;
 
 use crate::decide::LeaderContext;
-use crate::decide::actor::command::{BuiltCommand, Observations};
+use crate::decide::actor::command::BuiltCommand;
 use crate::decide::actor::repeated_denials::DenialCache;
 use crate::decide::actor::request::{ActionRequest, ActorReply, Envelope, Message, session_name};
 use crate::decide::actor::term::LeaderState;
+use crate::decide::agent_names::NameSighting;
 use crate::decide::apply::AppliedCommand;
-use crate::decide::observers::agent_names::NameSighting;
 use crate::decide::propose::{Proposal, ProposalResult};
 
 pub mod agents;
@@ -192,7 +192,7 @@ impl AgentState {
 
     fn decide(&mut self, myself: ActorRef<Message>, envelope: Envelope) {
         let (mut request, evaluated) = envelope.open(|request| self.evaluate(request));
-        let (BuiltCommand { command, counted, grounds }, asked) = match evaluated {
+        let (BuiltCommand { command, grounds }, asked) = match evaluated {
             Ok(evaluated) => evaluated,
             Err(problem) => return request.settle(ActorReply::Problem(problem)),
         };
@@ -209,7 +209,6 @@ impl AgentState {
         // The request is attached to the proposal, so that this actor can evaluate it again if the
         // state has changed by the time the command is applied.
         let done = move |result: ProposalResult| {
-            note(&leader_state, counted, &result);
             remember(&leader_state, &denials, asked, &result);
             report_name(&leader_state, &is_named, &request.action.agent, &result);
             complete(&leader_state, &myself, request, result, grounds);
@@ -254,17 +253,7 @@ fn report_name(leader_state: &LeaderState, is_named: &AtomicBool, name: &str, re
     {
         NameSighting::of(&record.leaf, name.to_owned())
             .into_iter()
-            .for_each(|named| leader_state.context().observers.agent_names.note(named));
-    }
-}
-
-/// Updates the shadow policy and canary statistics for a new decision. Retries of an already
-/// decided request are not counted.
-fn note(leader_state: &LeaderState, counted: Observations, result: &ProposalResult) {
-    let Ok((entry, at)) = result else { return };
-    if matches!(entry.results[*at].outcome, OutcomeV1::Decided(_)) {
-        counted.shadow.into_iter().for_each(|pair| leader_state.context().observers.shadow.note(pair));
-        counted.canary.into_iter().for_each(|judged| leader_state.context().observers.canary.note(judged));
+            .for_each(|named| leader_state.context().agent_names.note(named));
     }
 }
 

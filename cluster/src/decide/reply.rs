@@ -296,17 +296,13 @@ fn hex_of(digest: &[u8; 32]) -> String {
     String::from_utf8(digits).expect("hex digits are ASCII")
 }
 
-fn is_canary(recorded: &DecisionLeaf) -> bool {
-    recorded.flags.contains(DecisionFlags::CANARY)
-}
-
 fn revision(view: &ControlView, recorded: &DecisionLeaf) -> Revision {
     let digests =
         |found: DecidingBundles| (hex_of(&found.cluster.digest()), found.tenant.map(|own| hex_of(&own.digest())));
     let (bundle, tenant_bundle) = view.bundles_of(recorded).map(digests).unwrap_or_default();
     let policy = ControlRevision(recorded.policy_rev);
     let control = ControlRevision(recorded.control_rev);
-    Revision { policy, control, bundle, canary: is_canary(recorded), tenant_bundle }
+    Revision { policy, control, bundle, tenant_bundle }
 }
 
 fn obligations(view: &ControlView, recorded: &DecisionLeaf) -> Vec<Obligation> {
@@ -452,7 +448,7 @@ fn approval(log: LogId, leaf_index: u64, recorded: &DecisionLeaf) -> Option<Appr
 }
 
 fn policy_text(view: &ControlView, recorded: &DecisionLeaf) -> String {
-    let of_cluster = || view.bundle_at(ControlRevision(recorded.policy_rev), is_canary(recorded));
+    let of_cluster = || view.bundle_at(ControlRevision(recorded.policy_rev));
     let bundle = view.bundles_of(recorded).or_else(|| Some(DecidingBundles { cluster: of_cluster()?, tenant: None }));
     // The leaf sorts its rules by hash. Put the rules that determined the verdict before those that
     // only add an obligation.

@@ -47,8 +47,6 @@ impl ReportRequestV1 {
                 .iter()
                 .map(|group| group_report(&membership, group, leaves(group.id())))
                 .collect(),
-            shadow: membership.observers.shadow.report(),
-            canary: membership.observers.canary.report(),
             cosigner: signing::vkey(&membership.signer).unwrap_or_default(),
         }
     }

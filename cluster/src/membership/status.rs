@@ -228,8 +228,6 @@ mod tests {
             is_running: true,
             lagging: Vec::new(),
         };
-        let shadow = None;
-        let canary = None;
         let cosigner = String::new();
         let started_ms = 1;
         let up_ms = node * 1_000;
@@ -248,8 +246,6 @@ mod tests {
             outages: Vec::new(),
             detector: None,
             groups: vec![group],
-            shadow,
-            canary,
             cosigner,
         }
     }

@@ -36,11 +36,8 @@ pub(super) fn rollback_texts<'v>(view: &'v ControlView, tenant: Option<&str>) ->
     }
 
     let store = view.store();
-    let text_of = |digest: BundleDigest| -> &'v str { store.get(&digest).map_or("", |bundle| &*bundle.text) };
-    match store.canary() {
-        Some((canary, _)) => (text_of(canary.digest), active),
-        None => (active, store.previous().map_or("", text_of)),
-    }
+    let previous = store.previous().and_then(|digest| store.get(&digest));
+    (active, previous.map_or("", |bundle| &*bundle.text))
 }
 
 /// Expands a layer of `tenant`, or of the cluster if `tenant` is `None`. A layer that names no base
@@ -90,7 +87,6 @@ pub(super) fn view_of(
         text: layer.to_owned(),
         base,
         effective_text: bundle.to_owned(),
-        canary: None,
     }
 }
 

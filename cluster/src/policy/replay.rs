@@ -3,8 +3,7 @@
 //!
 //! Each audit record consists of an unencrypted *leaf* and an encrypted *body*. All input comes
 //! from the bodies: the action, the original detector findings and the agent's state at the time.
-//! If data is missing, the decision is reported as skipped and nothing is guessed. Decisions that a
-//! canary bundle made during a gradual rollout are included and marked as such.
+//! If data is missing, the decision is reported as skipped and nothing is guessed.
 //!
 //! Holds (kill switches), limits and risk scores are not replayed. They depend on an agent's
 //! history, and that history would have been different with different verdicts. A replay is
@@ -18,7 +17,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nethical_audit::leaf::{DecisionFlags, DecisionLeaf, LeafEvent, LeafV1};
+use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
 use nethical_audit_store::body::BodyV1;
 use nethical_env::run_blocking;
 use nethical_policy::layer::Layered;
@@ -215,8 +214,7 @@ impl Page {
             let tenant = own.ok_or("the tenant's policy bundle is no longer stored")?;
             return Ok((DecidingBundles { cluster: self.bundle.clone(), tenant }, of_cluster == self.bundle.id()));
         }
-        let cluster =
-            self.view.bundle_at(ControlRevision(found.policy_rev), found.flags.contains(DecisionFlags::CANARY));
+        let cluster = self.view.bundle_at(ControlRevision(found.policy_rev));
         let cluster =
             cluster.ok_or("the cluster bundle that was active at the time of the decision is no longer stored")?;
         let is_same = own.flatten().is_some_and(|own| own.digest() == self.bundle.digest());
@@ -291,7 +289,6 @@ impl Page {
             agent: action.agent.clone(),
             action: action.name.clone(),
             policy: found.policy_rev,
-            canary: found.flags.contains(DecisionFlags::CANARY),
             recorded,
             candidate: evaluated.verdict,
             rules: evaluated.rules.iter().filter_map(named).collect(),

@@ -41,7 +41,7 @@ pub fn list(rules: &Rules, tenant: &str) -> Result<PolicyList, Problem> {
         });
     }
     sort(&mut bundles);
-    Ok(PolicyList { bundles, agreement: None })
+    Ok(PolicyList { bundles })
 }
 
 /// Returns one of the tenant's stored bundles, including its text.

@@ -25,16 +25,7 @@ const REVISIONS_MAX: u64 = 100_000;
 /// A tenant's report shows a cluster-level change if the change's description starts with one of
 /// these prefixes, because such changes apply to every tenant. Other cluster-level changes are
 /// hidden, because they may name another tenant.
-const SHARED: [&str; 8] = [
-    "policy ",
-    "shadow policy ",
-    "canary ",
-    "quarantine ",
-    "hold ",
-    "approval to lift hold ",
-    "signing keys ",
-    "price",
-];
+const SHARED: [&str; 6] = ["policy ", "quarantine ", "hold ", "approval to lift hold ", "signing keys ", "price"];
 
 /// The rows of a table as plain text, oldest first.
 #[derive(Default)]

@@ -36,7 +36,7 @@ pub fn read(rules: &Rules, tenant: &str, changes: &List, to_ns: u64) -> Result<V
     let is_relevant = |bundle: &BundleSummary| {
         let name = format!("policy {}", short(&bundle.digest));
         let is_named = changes.rows.iter().flatten().any(|cell| cell.starts_with(&name));
-        let is_used = ["active", "canary", "previous"].contains(&bundle.state.as_str());
+        let is_used = ["active", "previous"].contains(&bundle.state.as_str());
         (is_used || is_named) && absolute(&bundle.created_at).is_some_and(|at_ns| at_ns < to_ns)
     };
 
@@ -46,7 +46,7 @@ pub fn read(rules: &Rules, tenant: &str, changes: &List, to_ns: u64) -> Result<V
         let policy = tenants::kept(rules, tenant, &policy::parse(&bundle.digest)?)?;
         versions.push(Version { owner: "Tenant", state: bundle.state, policy });
     }
-    for bundle in bundles::list(&view, &[]).bundles.into_iter().filter(is_relevant) {
+    for bundle in bundles::list(&view).bundles.into_iter().filter(is_relevant) {
         let policy = bundles::kept(&view, &policy::parse(&bundle.digest)?)?;
         versions.push(Version { owner: "Cluster", state: bundle.state, policy });
     }

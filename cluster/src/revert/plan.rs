@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 use serde_json::Value;
 
-use nethical_protocol::canary::Canary;
 use nethical_protocol::control::{LimitEdit, LimitOwner, LimitSpec, TenantSpec};
 use nethical_protocol::settings::quarantine::{QuarantineRule, QuarantineSpec};
 use nethical_protocol::settings::retention::{RetentionClass, RetentionSpec};
@@ -21,7 +20,7 @@ use crate::rules::undo::{PreviousValueV1, UndoV1};
 use crate::rules::view::ControlView;
 
 /// Name of the step that restores the active bundle.
-pub const POLICY: &str = "policy";
+const POLICY: &str = "policy";
 const NONE: &str = "none";
 const NOT_KEPT: &str = "the bundle is no longer stored; upload it again from its file";
 
@@ -78,7 +77,7 @@ pub fn steps(view: &ControlView, record: &UndoV1, at_ns: u64) -> Vec<Step> {
         PreviousValueV1::Limit(id, then) => limit(view, tenant, id, then.as_deref()).into_iter().collect(),
         PreviousValueV1::Quarantine(then) => quarantine(view, tenant, then).into_iter().collect(),
         PreviousValueV1::TenantPolicy(then) => tenant_policy(view, tenant, *then).into_iter().collect(),
-        PreviousValueV1::ClusterPolicy { active, canary, shadow } => cluster_policy(view, *active, *canary, *shadow),
+        PreviousValueV1::ClusterPolicy(then) => cluster_policy(view, *then).into_iter().collect(),
     };
     let undated = "this change may predate the requested time: its timestamp is uncertain, because the nodes' clocks \
         were not known to agree";
@@ -146,40 +145,11 @@ fn tenant_policy(view: &ControlView, tenant: &str, then: Option<BundleDigest>) -
     (now != then).then(|| step.refuse_if(then.is_some_and(|digest| bundles.get(&digest).is_err()), NOT_KEPT))
 }
 
-fn cluster_policy(
-    view: &ControlView,
-    active: BundleDigest,
-    canary: Option<Canary>,
-    shadow: Option<BundleDigest>,
-) -> Vec<Step> {
-    let now = view.store();
-    let mut steps = Vec::new();
-    let mut add = |rule, values, digest: Option<BundleDigest>, change: ControlCommandV1| {
-        let is_gone = digest.is_some_and(|digest| now.get(&digest).is_none());
-        steps.push(Step::new(rule, values, change).refuse_if(is_gone, NOT_KEPT));
-    };
-    // Activating a bundle also ends any canary rollout.
-    let activate = ControlCommandV1::ActivateBundle { digest: active };
-    let is_other = now.active() != Some(active);
-    if is_other {
-        let values = Values { from: bundle(now.active()), to: bundle(Some(active)) };
-        add(POLICY, values, Some(active), activate.clone());
-    }
-    let share = |canary: Canary| format!("{} for {} %", bundle(Some(canary.digest)), canary.percent);
-    let canary_now = now.canary().map(|(canary, _)| canary);
-    let values = Values { from: canary_now.map_or(NONE.to_owned(), share), to: canary.map_or(NONE.to_owned(), share) };
-    match canary {
-        Some(Canary { digest, percent }) if is_other || canary != canary_now => {
-            add("canary", values, Some(digest), ControlCommandV1::CanaryBundle { digest, percent });
-        }
-        None if canary_now.is_some() => add("canary", values, None, activate),
-        _ => {}
-    }
-    if now.shadow() != shadow {
-        let values = Values { from: bundle(now.shadow()), to: bundle(shadow) };
-        add("shadow", values, shadow, ControlCommandV1::ShadowPolicy { digest: shadow });
-    }
-    steps
+fn cluster_policy(view: &ControlView, then: BundleDigest) -> Option<Step> {
+    let bundles = view.store();
+    let values = Values { from: bundle(bundles.active()), to: bundle(Some(then)) };
+    let step = Step::new(POLICY, values, ControlCommandV1::ActivateBundle { digest: then });
+    (bundles.active() != Some(then)).then(|| step.refuse_if(bundles.get(&then).is_none(), NOT_KEPT))
 }
 
 /// Returns one step for each tenant setting that differs. Omitting a setting from an update leaves

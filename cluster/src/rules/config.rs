@@ -143,12 +143,9 @@ impl Config {
                 self.holds.fold(revised);
                 self.log.redact(*id);
             }
-            EventV1::Policy { .. }
-            | EventV1::BundleStored { .. }
-            | EventV1::PolicyActivated { .. }
-            | EventV1::PolicyShadowed { .. }
-            | EventV1::CanarySet { .. }
-            | EventV1::CanaryEnded => Arc::make_mut(&mut self.store).fold(revised),
+            EventV1::Policy { .. } | EventV1::BundleStored { .. } | EventV1::PolicyActivated { .. } => {
+                Arc::make_mut(&mut self.store).fold(revised)
+            }
             EventV1::BundleRemoved { digest: removed } => {
                 Arc::make_mut(&mut self.store).fold(revised);
                 // The log's size excludes the texts, so the store's size limit must bound them.

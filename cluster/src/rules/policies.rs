@@ -9,7 +9,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use nethical_protocol::canary::Canary;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{POLICY_BUNDLES_MAX, POLICY_STORE_BYTES_MAX};
@@ -55,15 +54,13 @@ pub struct StoredBundle {
     pub was_active: bool,
 }
 
-/// The bundles that are enforced after one policy change.
+/// One activation of a bundle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct PolicyChange {
     /// Revision of the change.
     pub revision: ControlRevision,
     /// The active bundle.
     pub active: BundleDigest,
-    /// The canary bundle, if there is one.
-    pub canary: Option<BundleDigest>,
 }
 
 /// All bundles of the cluster at one revision.
@@ -72,8 +69,6 @@ pub struct Bundles {
     kept: BTreeMap<BundleDigest, StoredBundle>,
     active: Option<(BundleDigest, ControlRevision)>,
     previous: Option<BundleDigest>,
-    shadow: Option<(BundleDigest, ControlRevision)>,
-    canary: Option<(Canary, ControlRevision)>,
     changes: Vec<PolicyChange>,
 }
 
@@ -90,15 +85,6 @@ impl Bundles {
             EventV1::BundleRemoved { digest } => {
                 self.kept.remove(digest);
             }
-            EventV1::PolicyShadowed { digest } => self.shadow = digest.map(|digest| (digest, event.revision)),
-            EventV1::CanarySet { digest, percent } => {
-                self.canary = Some((Canary { digest: *digest, percent: *percent }, event.revision));
-                self.record_change(event.revision);
-            }
-            EventV1::CanaryEnded => {
-                self.canary = None;
-                self.record_change(event.revision);
-            }
             _ => {}
         }
     }
@@ -109,28 +95,19 @@ impl Bundles {
             .insert(digest, StoredBundle { text: text.into(), stored: event.revision, provenance, was_active: false });
     }
 
-    /// Activates a bundle for all agents and ends any canary rollout. If this bundle is currently
-    /// the shadow policy, the shadow policy is turned off.
     fn activate(&mut self, digest: BundleDigest, revision: ControlRevision) {
         self.previous = self.active().filter(|active| *active != digest).or(self.previous);
         self.active = Some((digest, revision));
-        self.canary = None;
-        self.shadow = self.shadow.filter(|(shadow, _)| *shadow != digest);
         if let Some(kept) = self.kept.get_mut(&digest) {
             kept.was_active = true;
         }
-        self.record_change(revision);
-    }
-
-    fn record_change(&mut self, revision: ControlRevision) {
-        let Some(active) = self.active() else { return };
-        self.changes.push(PolicyChange { revision, active, canary: self.canary.map(|(canary, _)| canary.digest) });
+        self.changes.push(PolicyChange { revision, active: digest });
         if self.changes.len() > POLICY_REVISIONS_KEPT {
             self.changes.remove(0);
         }
     }
 
-    /// Returns the most recent changes of the active or canary bundle, oldest first.
+    /// Returns the most recent changes of the active bundle, oldest first.
     pub fn changes(&self) -> &[PolicyChange] {
         &self.changes
     }
@@ -145,16 +122,6 @@ impl Bundles {
         self.previous
     }
 
-    /// Returns the digest of the shadow bundle, which is evaluated but not enforced.
-    pub fn shadow(&self) -> Option<BundleDigest> {
-        self.shadow.map(|(digest, _)| digest)
-    }
-
-    /// Returns the canary bundle with its percentage of agents, and the revision that set it.
-    pub fn canary(&self) -> Option<(Canary, ControlRevision)> {
-        self.canary
-    }
-
     /// Returns the stored bundle with this digest.
     pub fn get(&self, digest: &BundleDigest) -> Option<&StoredBundle> {
         self.kept.get(digest)
@@ -165,23 +132,19 @@ impl Bundles {
         self.kept.iter()
     }
 
-    /// Returns a bundle's status (`active`, `canary`, `shadow`, `previous` or `stored`) and the
-    /// revision that set the status. For `previous`, the revision is the one that stored the
-    /// bundle.
+    /// Returns a bundle's status (`active`, `previous` or `stored`) and the revision that set the
+    /// status. For `previous`, the revision is the one that stored the bundle.
     pub fn status(&self, digest: &BundleDigest) -> (&'static str, ControlRevision) {
         let stored = self.kept.get(digest).map_or(ControlRevision(0), |kept| kept.stored);
-        match (self.active, self.canary, self.shadow) {
-            (Some((active, since)), ..) if active == *digest => ("active", since),
-            (_, Some((canary, since)), _) if canary.digest == *digest => ("canary", since),
-            (.., Some((shadow, since))) if shadow == *digest => ("shadow", since),
+        match self.active {
+            Some((active, since)) if active == *digest => ("active", since),
             _ if self.previous == Some(*digest) => ("previous", stored),
             _ => ("stored", stored),
         }
     }
 
     fn is_needed(&self, digest: &BundleDigest) -> bool {
-        let canary = self.canary.map(|(canary, _)| canary.digest);
-        [self.active(), self.previous, self.shadow(), canary].contains(&Some(*digest))
+        [self.active(), self.previous].contains(&Some(*digest))
     }
 
     /// Returns the bundles to evict, oldest first, before a new bundle of `bytes` bytes can be
@@ -246,7 +209,7 @@ pub(super) mod commands {
 
     /// Stores and activates a bundle.
     pub fn put(bundles: &Bundles, digest: &BundleDigest, text: &str) -> Result<Option<EventV1>, Problem> {
-        if bundles.active() == Some(*digest) && bundles.canary().is_none() {
+        if bundles.active() == Some(*digest) {
             return Ok(None);
         }
         Ok(match store(bundles, digest, text)? {
@@ -268,43 +231,15 @@ pub(super) mod commands {
         Ok(Some(EventV1::BundleStored { digest: *digest, text: text.into() }))
     }
 
-    /// Activates a stored bundle for all agents.
+    /// Activates a stored bundle.
     pub fn activate(bundles: &Bundles, digest: &BundleDigest) -> Result<Option<EventV1>, Problem> {
         bundles.check_kept(digest)?;
-        let is_so = bundles.active() == Some(*digest) && bundles.canary().is_none();
+        let is_so = bundles.active() == Some(*digest);
         Ok((!is_so).then_some(EventV1::PolicyActivated { digest: *digest }))
     }
 
-    /// Makes a stored bundle the canary, which replaces the active bundle for `percent` percent of
-    /// agents.
-    pub fn canary(bundles: &Bundles, digest: &BundleDigest, percent: u8) -> Result<Option<EventV1>, Problem> {
-        bundles.check_kept(digest)?;
-        if !(1..=100).contains(&percent) {
-            return Err(super::super::invalid(format!("the canary percentage must be 1 to 100, not {percent}")));
-        }
-        match bundles.active() {
-            None => {
-                return Err(super::super::invalid(
-                    "a canary requires an active bundle for the remaining agents; \
-                activate a policy bundle first",
-                ));
-            }
-            Some(active) if active == *digest => {
-                return Err(super::super::invalid(
-                    "the active bundle cannot also be the canary; choose another bundle",
-                ));
-            }
-            Some(_) => {}
-        }
-        let is_so = bundles.canary().map(|(canary, _)| canary) == Some(Canary { digest: *digest, percent });
-        Ok((!is_so).then_some(EventV1::CanarySet { digest: *digest, percent }))
-    }
-
-    /// Ends the canary rollout if there is one, and otherwise reactivates the previous bundle.
+    /// Reactivates the previous bundle.
     pub fn rollback(bundles: &Bundles) -> Result<Option<EventV1>, Problem> {
-        if bundles.canary().is_some() {
-            return Ok(Some(EventV1::CanaryEnded));
-        }
         let missing = || super::super::invalid("there is no previous bundle to roll back to");
         activate(bundles, &bundles.previous().ok_or_else(missing)?)
     }
@@ -312,20 +247,6 @@ pub(super) mod commands {
     /// Removes a bundle.
     pub fn remove(bundles: &Bundles, digest: &BundleDigest) -> Result<Option<EventV1>, Problem> {
         bundles.check_removal(digest).map(|()| Some(EventV1::BundleRemoved { digest: *digest }))
-    }
-
-    /// Makes a stored bundle the shadow policy, or turns off the shadow policy if `digest` is
-    /// `None`.
-    pub fn shadow(bundles: &Bundles, digest: &Option<BundleDigest>) -> Result<Option<EventV1>, Problem> {
-        if let Some(digest) = digest {
-            bundles.check_kept(digest)?;
-            if bundles.active() == Some(*digest) {
-                return Err(super::super::invalid(
-                    "the active bundle cannot also be the shadow policy; choose another bundle",
-                ));
-            }
-        }
-        Ok((bundles.shadow() != *digest).then_some(EventV1::PolicyShadowed { digest: *digest }))
     }
 }
 

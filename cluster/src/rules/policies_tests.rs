@@ -1,5 +1,4 @@
-//! Tests the lifecycle of policy bundles: storing, activation, rollback, shadow and canary modes,
-//! and removal.
+//! Tests the lifecycle of policy bundles: storing, activation, rollback and removal.
 
 use proptest::prelude::*;
 
@@ -125,101 +124,20 @@ fn formerly_active_bundles_are_evicted_together_with_their_texts() {
 }
 
 #[test]
-fn the_shadow_bundle_must_be_inactive_and_activating_it_ends_the_shadow() {
-    let mut state = ControlState::default();
-    submit(&mut state, put(1, 10));
-    let shadow = |digest| ControlCommandV1::ShadowPolicy { digest };
-    assert_eq!(code(submit(&mut state, shadow(Some(digest(2))))), Some(Code::NotFound));
-    assert_eq!(code(submit(&mut state, shadow(Some(digest(1))))), Some(Code::InvalidChange));
-    submit(&mut state, store(2, 10));
-    assert_eq!(revision(submit(&mut state, shadow(Some(digest(2))))), 3);
-    assert_eq!(submit(&mut state, shadow(Some(digest(2)))), ChangeResult::Unchanged(ControlRevision(3)));
-    assert_eq!(bundles(&state).status(&digest(2)), ("shadow", ControlRevision(3)));
-    assert_eq!(
-        code(submit(&mut state, ControlCommandV1::RemoveBundle { digest: digest(2) })),
-        Some(Code::InvalidChange)
-    );
-    submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(2) });
-    assert_eq!(bundles(&state).shadow(), None);
-    assert_eq!(submit(&mut state, shadow(None)), ChangeResult::Unchanged(ControlRevision(4)));
-}
-
-fn canary(number: u8, percent: u8) -> ControlCommandV1 {
-    ControlCommandV1::CanaryBundle { digest: digest(number), percent }
-}
-
-#[test]
-fn a_canary_lasts_until_it_is_promoted_rolled_back_or_superseded() {
-    let mut state = ControlState::default();
-    submit(&mut state, store(1, 10));
-    assert_eq!(code(submit(&mut state, canary(1, 10))), Some(Code::InvalidChange), "no bundle is active yet");
-    submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(1) });
-    submit(&mut state, store(2, 10));
-    for (number, percent, refused) in [(1, 10, Code::InvalidChange), (9, 10, Code::NotFound)] {
-        assert_eq!(code(submit(&mut state, canary(number, percent))), Some(refused));
-    }
-    for percent in [0, 101, 255] {
-        assert_eq!(code(submit(&mut state, canary(2, percent))), Some(Code::InvalidChange));
-    }
-    assert_eq!(revision(submit(&mut state, canary(2, 10))), 4);
-    assert_eq!(submit(&mut state, canary(2, 10)), ChangeResult::Unchanged(ControlRevision(4)));
-    assert_eq!(revision(submit(&mut state, canary(2, 50))), 5);
-    let now = bundles(&state);
-    assert_eq!((now.active(), now.status(&digest(2))), (Some(digest(1)), ("canary", ControlRevision(5))));
-    assert_eq!(
-        code(submit(&mut state, ControlCommandV1::RemoveBundle { digest: digest(2) })),
-        Some(Code::InvalidChange)
-    );
-
-    // Rolling back a canary leaves the active bundle unchanged. A second rollback fails, because no
-    // bundle was active earlier.
-    assert_eq!(revision(submit(&mut state, ControlCommandV1::RollbackPolicy)), 6);
-    assert_eq!((bundles(&state).active(), bundles(&state).canary()), (Some(digest(1)), None));
-    assert_eq!(code(submit(&mut state, ControlCommandV1::RollbackPolicy)), Some(Code::InvalidChange));
-
-    // After the canary is promoted, the rollback target is the bundle that was active during the
-    // canary rollout.
-    submit(&mut state, canary(2, 100));
-    submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(2) });
-    let now = bundles(&state);
-    assert_eq!((now.active(), now.previous(), now.canary()), (Some(digest(2)), Some(digest(1)), None));
-
-    // An activation always ends the canary, even if the activated bundle was already active.
-    submit(&mut state, canary(1, 10));
-    assert_eq!(revision(submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(2) })), 10);
-    assert_eq!((bundles(&state).active(), bundles(&state).canary()), (Some(digest(2)), None));
-    submit(&mut state, canary(1, 10));
-    assert_eq!(revision(submit(&mut state, put(3, 10))), 12);
-    assert_eq!((bundles(&state).active(), bundles(&state).canary()), (Some(digest(3)), None));
-}
-
-#[test]
-fn a_node_keeps_both_bundles_of_each_canary_revision_and_updates_partitions() {
+fn a_node_keeps_the_bundle_of_each_activation_and_updates_partitions() {
     let mut state = ControlState::default();
     let (first, first_text) = real(1);
     let (second, second_text) = real(2);
     submit(&mut state, ControlCommandV1::PutPolicy { digest: first, text: first_text });
     submit(&mut state, ControlCommandV1::StoreBundle { digest: second, text: second_text });
-    submit(&mut state, ControlCommandV1::CanaryBundle { digest: second, percent: 10 });
-    submit(&mut state, ControlCommandV1::CanaryBundle { digest: second, percent: 90 });
+    submit(&mut state, ControlCommandV1::ActivateBundle { digest: second });
     submit(&mut state, ControlCommandV1::RollbackPolicy);
     let known = view(&state);
-    let at = |revision, by_canary| known.bundle_at(ControlRevision(revision), by_canary).map(|bundle| bundle.digest());
-    assert_eq!((at(1, false), at(1, true), at(2, false)), (Some(first), None, None));
-    assert_eq!((at(3, false), at(3, true)), (Some(first), Some(second)));
-    assert_eq!((at(4, false), at(4, true)), (Some(first), Some(second)));
-    assert_eq!((at(5, false), at(5, true)), (Some(first), None));
-    assert_eq!(known.policy().map(|(revision, _)| revision), Some(ControlRevision(5)));
+    let at = |revision| known.bundle_at(ControlRevision(revision)).map(|bundle| bundle.digest());
+    assert_eq!([1, 2, 3, 4].map(at), [Some(first), None, Some(second), Some(first)]);
+    assert_eq!(known.policy().map(|(revision, _)| revision), Some(ControlRevision(4)));
     let facts: Vec<ControlFact> = known.facts_after(ControlRevision(2), 9).into_iter().map(|fact| fact.fact).collect();
-    let set = |percent| ControlFact::PolicyCanary { digest: second, percent };
-    assert_eq!(facts, [set(10), set(90), ControlFact::PolicyCanaryEnded]);
-
-    // A node that joins after the canary bundle was removed still finds the active bundle.
-    submit(&mut state, ControlCommandV1::RemoveBundle { digest: second });
-    let late = view(&state);
-    assert_eq!(late.bundle_at(ControlRevision(5), false).map(|bundle| bundle.digest()), Some(first));
-    assert!(late.bundle_at(ControlRevision(4), true).is_none());
-    assert_eq!(*late.store(), bundles(&state), "state and views fold alike");
+    assert_eq!(facts, [second, first].map(|digest| ControlFact::Policy { digest }));
 }
 
 fn real(number: usize) -> (BundleDigest, String) {
@@ -238,10 +156,8 @@ fn view(state: &ControlState) -> ControlView {
     }
 
     let enforced = |view: &ControlView| {
-        let at = |revision, by_canary| view.bundle_at(revision, by_canary).map(|bundle| bundle.digest());
-        let changes =
-            view.store().changes().iter().map(|change| [false, true].map(|canary| at(change.revision, canary)));
-        (changes.collect::<Vec<_>>(), view.shadow().map(|bundle| bundle.digest()))
+        let at = |revision| view.bundle_at(revision).map(|bundle| bundle.digest());
+        view.store().changes().iter().map(|change| at(change.revision)).collect::<Vec<_>>()
     };
     let loaded = ControlView::of(state, &ring, &prepared).expect("the snapshot loads");
     assert_eq!(enforced(&loaded), enforced(&view));
@@ -249,7 +165,7 @@ fn view(state: &ControlState) -> ControlView {
 }
 
 #[test]
-fn a_new_node_loads_the_active_and_shadow_bundles_after_older_texts_are_cleared() {
+fn a_new_node_loads_the_active_bundle_after_older_texts_are_cleared() {
     let mut state = ControlState::default();
     for number in 0..=POLICY_BUNDLES_MAX + 3 {
         let (digest, text) = real(number);
@@ -258,23 +174,20 @@ fn a_new_node_loads_the_active_and_shadow_bundles_after_older_texts_are_cleared(
     assert!(state.logged()[0].event.text().is_empty(), "the oldest text has left the history");
     let (candidate, text) = real(1_000);
     submit(&mut state, ControlCommandV1::StoreBundle { digest: candidate, text });
-    submit(&mut state, ControlCommandV1::ShadowPolicy { digest: Some(candidate) });
     submit(&mut state, ControlCommandV1::RollbackPolicy);
     let known = view(&state);
     let in_force = real(POLICY_BUNDLES_MAX + 2);
     let (revision, bundle) = known.policy().expect("a policy");
     assert_eq!((revision, bundle.digest(), known.policy_text()), (state.revision(), in_force.0, &*in_force.1));
-    assert_eq!(known.shadow().map(|bundle| bundle.digest()), Some(candidate));
     assert_eq!(*known.store(), bundles(&state), "state and views fold alike");
     submit(&mut state, ControlCommandV1::ActivateBundle { digest: candidate });
-    assert!(view(&state).shadow().is_none());
     assert_eq!(view(&state).facts_after(ControlRevision(0), usize::MAX).len() as u64, state.revision().0);
 }
 
 proptest! {
     #[test]
     fn compaction_and_snapshots_change_no_bundle(
-        steps in prop::collection::vec((0..12u8, 0..6u8, prop::option::weighted(0.3, 0..4u64), 0..40u8), 1..200),
+        steps in prop::collection::vec((0..9u8, 0..6u8, prop::option::weighted(0.3, 0..4u64), 0..40u8), 1..200),
     ) {
         let mut whole = ControlState::default();
         let mut state = ControlState::default();
@@ -287,9 +200,7 @@ proptest! {
                 0 => put(number, 1),
                 1..=4 => put(often, 1),
                 5 => store(number, 1),
-                6 | 7 => ControlCommandV1::CanaryBundle { digest, percent: reads + 1 },
-                8 => ControlCommandV1::ShadowPolicy { digest: Some(digest).filter(|_| number > 0) },
-                9 => ControlCommandV1::RollbackPolicy,
+                6 => ControlCommandV1::RollbackPolicy,
                 _ => ControlCommandV1::RemoveBundle { digest },
             };
             prop_assert_eq!(submit(&mut state, change.clone()), submit(&mut whole, change));
@@ -307,15 +218,11 @@ proptest! {
 }
 
 #[test]
-fn the_history_of_policies_stays_short_and_an_ended_shadow_stays_ended() {
+fn the_history_of_policies_stays_short() {
     let mut state = ControlState::default();
-    for change in [put(0, 1), store(255, 1), ControlCommandV1::ShadowPolicy { digest: Some(digest(255)) }, put(255, 1)]
-    {
-        revision(submit(&mut state, change));
-    }
     for turn in 0..1_000 {
         revision(submit(&mut state, put((turn % 200) as u8, 1)));
         state.compact(state.revision(), 0);
     }
-    assert_eq!((state.store().changes().len(), state.store().shadow()), (POLICY_REVISIONS_KEPT, None));
+    assert_eq!(state.store().changes().len(), POLICY_REVISIONS_KEPT);
 }

@@ -12,7 +12,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use nethical_protocol::canary::Canary;
 use nethical_protocol::control::{LimitSpec, TenantSpec};
 use nethical_protocol::limits::{UNDO_AGE_S, UNDO_BYTES_MAX};
 use nethical_protocol::settings::quarantine::QuarantineRule;
@@ -46,15 +45,8 @@ pub enum PreviousValueV1 {
     Quarantine(Vec<QuarantineRule>),
     /// The tenant's active bundle, if it had one.
     TenantPolicy(Option<BundleDigest>),
-    /// The cluster's active, canary and shadow bundles.
-    ClusterPolicy {
-        /// The active bundle.
-        active: BundleDigest,
-        /// The canary bundle and its percentage of agents.
-        canary: Option<Canary>,
-        /// The shadow bundle.
-        shadow: Option<BundleDigest>,
-    },
+    /// The cluster's active bundle.
+    ClusterPolicy(BundleDigest),
 }
 
 impl PreviousValueV1 {
@@ -75,15 +67,7 @@ impl PreviousValueV1 {
                 BundleEventV1::Activated { previous, .. } => Self::TenantPolicy(previous),
                 BundleEventV1::Stored(..) | BundleEventV1::Removed(_) => return None,
             },
-            EventV1::Policy { .. }
-            | EventV1::PolicyActivated { .. }
-            | EventV1::PolicyShadowed { .. }
-            | EventV1::CanarySet { .. }
-            | EventV1::CanaryEnded => {
-                let bundles = state.store();
-                let canary = bundles.canary().map(|(canary, _)| canary);
-                Self::ClusterPolicy { active: bundles.active()?, canary, shadow: bundles.shadow() }
-            }
+            EventV1::Policy { .. } | EventV1::PolicyActivated { .. } => Self::ClusterPolicy(state.store().active()?),
             _ => return None,
         })
     }
@@ -96,7 +80,7 @@ impl PreviousValueV1 {
             Self::Settings(_) => "settings".to_owned(),
             Self::Limit(id, _) => format!("limit {id}"),
             Self::Quarantine(_) => "quarantine".to_owned(),
-            Self::TenantPolicy(_) | Self::ClusterPolicy { .. } => "policy".to_owned(),
+            Self::TenantPolicy(_) | Self::ClusterPolicy(_) => "policy".to_owned(),
         }
     }
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use nethical_analysis::detect::Detectors;
 use nethical_audit::keys::{self, Keyring, TenantKeys};
-use nethical_audit::leaf::{DecisionFlags, DecisionLeaf};
+use nethical_audit::leaf::DecisionLeaf;
 use nethical_policy::{Bundle, DecidingBundles, RuleText};
 use nethical_protocol::action::{money, price};
 use nethical_protocol::control::{
@@ -53,11 +53,10 @@ pub struct ControlView {
     with_pending_homes: Table<String, ()>,
     patterns: Patterns,
     /// Formerly and currently active bundles, by the revision that activated them.
-    bundles: Table<ControlRevision, ActiveBundles>,
+    bundles: Table<ControlRevision, Arc<Bundle>>,
     /// Cache of parsed bundles, keyed by digest. A bundle is parsed only once, even if it is
     /// activated repeatedly.
     parsed_bundles: Table<BundleDigest, Arc<Bundle>>,
-    shadow: Option<Arc<Bundle>>,
     blocklist: Arc<Blocklist>,
 }
 
@@ -67,13 +66,6 @@ impl Deref for ControlView {
     fn deref(&self) -> &Config {
         &self.config
     }
-}
-
-/// The active and canary bundles that are enforced after one policy change.
-#[derive(Clone)]
-struct ActiveBundles {
-    active: Arc<Bundle>,
-    canary: Option<Arc<Bundle>>,
 }
 
 /// The error for a change that this node cannot apply, because a key is missing or because this
@@ -158,11 +150,9 @@ impl ControlView {
             | EventV1::HoldLifted { .. } => {
                 self.update_patterns(event.event.tenant());
             }
-            EventV1::Policy { .. }
-            | EventV1::PolicyActivated { .. }
-            | EventV1::PolicyShadowed { .. }
-            | EventV1::CanarySet { .. }
-            | EventV1::CanaryEnded => self.update_bundles(prepared).map_err(refuse)?,
+            EventV1::Policy { .. } | EventV1::PolicyActivated { .. } => {
+                self.update_bundles(prepared).map_err(refuse)?
+            }
             EventV1::BundleRemoved { digest } => drop(self.parsed_bundles.remove(digest)),
             EventV1::Blocked { .. } | EventV1::Unblocked(_) => {
                 self.blocklist = Arc::new(Blocklist::of(&self.config.blocks));
@@ -196,9 +186,9 @@ impl ControlView {
         }
     }
 
-    /// Parses the bundles of the recent policy changes, and the shadow bundle.
+    /// Parses the bundles of the recent policy changes.
     ///
-    /// A change is skipped if the text of one of its bundles is missing. This is harmless, because
+    /// A change is skipped if the text of its bundle is missing. This is harmless, because
     /// a bundle can only be removed after a later revision has taken it out of use.
     fn update_bundles(&mut self, prepared: &Prepared) -> Result<(), String> {
         let earlier = std::mem::take(&mut self.bundles);
@@ -208,17 +198,10 @@ impl ControlView {
                 self.bundles.insert(change.revision, known.clone());
                 continue;
             }
-            let canary = change.canary.map(|digest| self.parsed(&digest, prepared)).transpose()?.flatten();
-            let active = self.parsed(&change.active, prepared)?;
-            if let Some(active) = active.filter(|_| canary.is_some() == change.canary.is_some()) {
-                self.bundles.insert(change.revision, ActiveBundles { active, canary });
+            if let Some(active) = self.parsed(&change.active, prepared)? {
+                self.bundles.insert(change.revision, active);
             }
         }
-
-        // If this release cannot parse the shadow bundle, this node does not evaluate it, but the
-        // view continues to apply events.
-        let shadow = self.store().shadow();
-        self.shadow = shadow.and_then(|digest| self.parsed(&digest, prepared).ok().flatten());
         Ok(())
     }
 
@@ -336,11 +319,9 @@ impl ControlView {
         names.map(|name| (tenant.keys.keyed_id("unit", &name), name)).collect()
     }
 
-    /// Returns the bundle that was active after the policy change at `revision`. If `by_canary` is
-    /// set, returns the canary bundle at that revision instead.
-    pub fn bundle_at(&self, revision: ControlRevision, by_canary: bool) -> Option<Arc<Bundle>> {
-        let in_force = self.bundles.get(&revision)?;
-        if by_canary { in_force.canary.clone() } else { Some(in_force.active.clone()) }
+    /// Returns the bundle that was activated at `revision`.
+    pub fn bundle_at(&self, revision: ControlRevision) -> Option<Arc<Bundle>> {
+        self.bundles.get(&revision).cloned()
     }
 
     /// Returns the tenant's active bundle at a control revision. Returns `None` if this node has
@@ -355,8 +336,7 @@ impl ControlView {
     /// Returns the cluster bundle and the tenant bundle that produced a recorded decision, if this
     /// node has them.
     pub fn bundles_of(&self, recorded: &DecisionLeaf) -> Option<DecidingBundles> {
-        let cluster =
-            self.bundle_at(ControlRevision(recorded.policy_rev), recorded.flags.contains(DecisionFlags::CANARY))?;
+        let cluster = self.bundle_at(ControlRevision(recorded.policy_rev))?;
         let control_rev = ControlRevision(recorded.control_rev);
         let tenant = self.tenant_bundle_at(recorded.tenant, control_rev)?.parsed().ok()?;
         let bundles = DecidingBundles { cluster, tenant };
@@ -377,18 +357,13 @@ impl ControlView {
     /// Returns the revision of the latest policy change, and the active bundle.
     pub fn policy(&self) -> Option<(ControlRevision, Arc<Bundle>)> {
         let revision = self.store().changes().last()?.revision;
-        self.bundle_at(revision, false).map(|bundle| (revision, bundle))
+        self.bundle_at(revision).map(|bundle| (revision, bundle))
     }
 
     /// Returns the detectors to use for redaction: the built-in detectors plus the active bundle's
     /// custom patterns.
     pub fn detectors(&self, built_in: &Detectors) -> Detectors {
         self.policy().map_or_else(|| built_in.clone(), |(_, bundle)| bundle.detectors(built_in))
-    }
-
-    /// Returns the shadow bundle, which is evaluated but not enforced.
-    pub fn shadow(&self) -> Option<&Arc<Bundle>> {
-        self.shadow.as_ref()
     }
 
     /// Returns the blocked networks.
@@ -460,8 +435,6 @@ impl ControlView {
             EventV1::Policy { digest, .. } | EventV1::PolicyActivated { digest } => {
                 ControlFact::Policy { digest: *digest }
             }
-            EventV1::CanarySet { digest, percent } => ControlFact::PolicyCanary { digest: *digest, percent: *percent },
-            EventV1::CanaryEnded => ControlFact::PolicyCanaryEnded,
             EventV1::Hold { spec, until_ns } => {
                 let tenant = spec.scope.tenant().and_then(|tenant| self.named(tenant));
                 ControlFact::Hold(facts::hold_fact(event.revision, spec, *until_ns, tenant)?)
@@ -489,7 +462,6 @@ impl ControlView {
             EventV1::BundleStored { .. }
             | EventV1::TenantPolicy(_)
             | EventV1::BundleRemoved { .. }
-            | EventV1::PolicyShadowed { .. }
             | EventV1::HoldVoiced { .. }
             | EventV1::Grant(_)
             | EventV1::ErasuresClosed(_)

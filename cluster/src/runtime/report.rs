@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nethical_protocol::decision::Verdict;
 use nethical_protocol::detector::DetectorStatus;
 
 use crate::runtime::message::message;
@@ -50,46 +49,9 @@ message! {
         pub detector: Option<DetectorStatus>,
         /// Status of each replica on the node.
         pub groups: Vec<GroupReportV1>,
-        /// Decision counts for the shadow policy bundle, if there is one.
-        pub shadow: Option<ShadowReportV1>,
-        /// Decision counts for the canary policy bundle, if there is one.
-        pub canary: Option<CanaryReportV1>,
         /// The public key that verifies this node's checkpoint cosignatures. Empty if the node has
         /// no cosigning key.
         pub cosigner: String,
-    }
-
-    /// Decision counts for the canary bundle and the active bundle, on one node since it started.
-    struct CanaryReportV1 {
-        /// Digest of the active bundle.
-        pub active: [u8; 32],
-        /// Digest of the canary bundle.
-        pub canary: [u8; 32],
-        /// Number of decisions made by the active bundle for each policy verdict, in order of
-        /// severity.
-        pub by_active: [u64; 5],
-        /// Number of decisions made by the canary bundle for each policy verdict, in order of
-        /// severity.
-        pub by_canary: [u64; 5],
-    }
-
-    /// Compares the verdicts of the shadow bundle with the verdicts of the active bundle, on one
-    /// node since it started.
-    struct ShadowReportV1 {
-        /// Digest of the shadow bundle.
-        pub digest: [u8; 32],
-        /// A count for each combination of verdicts that occurred.
-        pub pairs: Vec<PairV1>,
-    }
-
-    /// The number of decisions with one combination of active verdict and shadow verdict.
-    struct PairV1 {
-        /// Verdict of the active bundle.
-        pub enforced: Verdict,
-        /// Verdict of the shadow bundle.
-        pub shadow: Verdict,
-        /// Number of decisions.
-        pub count: u64,
     }
 
     /// Status of a replica.

@@ -119,7 +119,7 @@ async fn abort_if_stuck(
     }
 
     copy::apply(replica, leader_state, TransferV1::Reclaim(id)).await?;
-    splits.observers.agent_names.lack(handoff.from);
+    splits.agent_names.lack(handoff.from);
     copy::report(splits, Change::HandoffEnded { id, moved: Vec::new() }).await?;
     tracing::warn!(
         partition = %handoff.from,
@@ -180,7 +180,7 @@ async fn receive(
     }
     let moved = adopted(replica, id)
         .ok_or_else(|| retry_later_error("the receiving partition has not taken over the hash slots yet"))?;
-    splits.observers.agent_names.lack(handoff.to);
+    splits.agent_names.lack(handoff.to);
     nethical_env::pass(&*splits.env.clock, "handoff.adopted").await;
     copy::report(splits, Change::HandoffEnded { id, moved }).await
 }

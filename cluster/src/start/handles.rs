@@ -30,10 +30,9 @@ use crate::cluster_keys::{self, ClusterKeys};
 use crate::configuration::{self, Configurations};
 use crate::control::{self, ControlClient};
 use crate::decide::LeaderContext;
+use crate::decide::agent_names::AgentNames;
 use crate::decide::external::ExternalDetector;
 use crate::decide::keys::Keys;
-use crate::decide::observers::Observers;
-use crate::decide::observers::agent_names::AgentNames;
 use crate::decide::ring_keys::KekStore;
 use crate::decide::scheduler::Scheduler;
 use crate::erasure::{self, Erasure};
@@ -153,7 +152,7 @@ impl NodeHandles {
         let topology = Arc::new(TopologyWatch::new(topology, options.node));
         let options = Arc::new(options);
         let keyring = LiveKeyring::new(keyring);
-        let agent_names = AgentNames::new(env.kv.clone());
+        let agent_names = Arc::new(AgentNames::new(env.kv.clone()));
         let scheduler = Scheduler::new(env.small_evaluation_pool.clone(), env.evaluation_pool.clone());
         let clock_monitor = Arc::new(ClockMonitor::new(options.clock_jump_max_s));
         let machine = Arc::<MachineStatus>::default();
@@ -167,10 +166,9 @@ impl NodeHandles {
             supervision = Supervision { uses: env, options, topology, keyring; defaults: tasks; }
             rules = Rules { uses: env, options, keyring, prepared; defaults: contact, view, loading, revision; }
             keys = Keys { uses: env, options; owns: ring_keys, process_random; defaults: sealed_bodies; }
-            observers = Observers { owns: agent_names; defaults: shadow, canary; }
             detector = ExternalDetector { uses: env, options, topology, prepared, rules; defaults: permits, health; }
             context = LeaderContext { uses: env, options, topology, prepared, clock_monitor, machine, backup, rules, keys,
-                observers, detector; owns: scheduler; }
+                agent_names, detector; owns: scheduler; }
             replicas = LocalReplicas { uses: env, options, topology, machine, rpc, rules, backup; owns: wal; defaults:
                 control, partitions, audits, control_hint, acknowledged, lifecycles, mismatched; }
             repair = LogRepair { uses: env, options, topology, rpc, replicas; defaults: salvages; }
@@ -187,22 +185,22 @@ impl NodeHandles {
                 owns: on_fatal; defaults: copy_limiter, overshoot, correlation; }
             storage = AuditStorage { uses: env, options, topology, rpc, rules, replicas, reader, segment_writer;
                 defaults: fsck; }
-            agents = Agents { uses: env, topology, rules, keys, observers, replicas, control, reader; }
+            agents = Agents { uses: env, topology, rules, keys, agent_names, replicas, control, reader; }
             erasure = Erasure { uses: env, options, topology, rpc, rules, keys, replicas, control, reader, storage,
                 agents; }
             approvals = Approvals { uses: topology, rules, replicas, control, reader; defaults: hooks; }
             auth = Auth { uses: env, machine, rules, control, agents; defaults: tokens, tickets, sessions, admin_keys; }
             holds = Holds { uses: env, options, topology, rules, replicas, control, reader; }
             membership = Membership { uses: env, options, topology, keyring, clock_monitor, machine, rpc, rules, keys,
-                observers, context, replicas, control, signer; owns: started, cluster_id;
+                context, replicas, control, signer; owns: started, cluster_id;
                 defaults: refusal, bootstrap_responders, ready, round_trips, lag; }
-            policy = Policies { uses: topology, prepared, rpc, rules, control, reader; defaults: draft_turn; }
+            policy = Policies { uses: topology, prepared, rules, control, reader; defaults: draft_turn; }
             quota = Quota { uses: env, options, topology, rules, replicas, control, reader, holds;
                 defaults: shortfalls; }
             notifications = Notifications { uses: env, options, topology, keyring, rules, replicas, control, reader,
                 segment_writer, quota; defaults: webhook_limiter; }
             tenants = Tenants { uses: env, topology, rules, replicas, control, reader, agents; }
-            splits = Splits { uses: env, topology, observers, replicas, control; defaults: copies, progress; }
+            splits = Splits { uses: env, topology, agent_names, replicas, control; defaults: copies, progress; }
             router = Router { uses: env, options, topology, prepared, rules, context, replicas, control, reader,
                 signer, proofs, quota; }
             stats = Stats { uses: env, options, topology, rpc, rules, replicas, reader,

@@ -144,7 +144,6 @@ impl Prose {
             action: self.action(rng),
             evaluation: EvaluationV1::default(),
             seen: PolicyFactsV1::default(),
-            shadow: None,
             detectors: 3,
             redaction: Redaction::None,
         };

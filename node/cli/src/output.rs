@@ -256,11 +256,6 @@ pub fn text_or_dash(text: &str) -> &str {
     if text.is_empty() { "-" } else { text }
 }
 
-/// Formats a value in thousandths as a percentage with one decimal place.
-pub fn percent(permille: u64) -> String {
-    format!("{}.{} %", permille / 10, permille % 10)
-}
-
 /// Returns an empty table with a header.
 pub fn table(header: &[&str]) -> Table {
     let mut table = Table::new();

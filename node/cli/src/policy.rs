@@ -54,31 +54,17 @@ pub enum PolicyCommand {
             nethical policy put airline.cedar --tenant airline --activate"
     )]
     Put(bundles::PutArgs),
-    /// Enforce an uploaded policy bundle for all agents, or for some.
-    #[command(after_help = "With --canary N, the policy bundle is a canary: it applies only to N percent of the \
-        agents. The same agents are always selected. If you raise the percentage, the agents that already use the \
-        canary keep using it. Use `nethical policy show` to compare the verdicts of the canary and the active \
-        bundle.\n\n\
-        To apply the canary to all agents, activate the bundle again without --canary. To cancel the canary, run \
-        `nethical policy rollback`.\n\n\
-        Examples:\n  nethical policy activate 3fa9c1d2 --canary 10\n  nethical policy activate 3fa9c1d2")]
+    /// Enforce an uploaded policy bundle.
+    #[command(after_help = "Example:\n  nethical policy activate 3fa9c1d2")]
     Activate(bundles::ActivateArgs),
-    /// Return to the previous policy bundle, or cancel a canary rollout.
-    #[command(after_help = "If a policy bundle was activated with --canary, that rollout is cancelled. Otherwise the \
-        previously active bundle is activated again. A second rollback undoes the first. To go further \
-        back, use `nethical policy activate`.\n\n\
+    /// Return to the previous policy bundle.
+    #[command(after_help = "A second rollback undoes the first. To go further back, use \
+        `nethical policy activate`.\n\n\
         Example:\n  nethical policy rollback")]
     Rollback(bundles::ScopeArgs),
     /// List the uploaded policy bundles of the cluster or of a tenant.
     #[command(after_help = "Examples:\n  nethical policy list\n  nethical policy list -o json")]
     List(bundles::ScopeArgs),
-    /// Try a policy bundle on live traffic without enforcing it.
-    #[command(after_help = "In shadow mode, each action is evaluated with this policy bundle as well as the active \
-        one. Only the active bundle affects decisions. Pass `off` to stop shadow mode.\n\n\
-        `nethical policy list` and the metric nethical_shadow_verdicts_total show how often the shadow bundle and the \
-        active bundle reach the same verdict.\n\n\
-        Examples:\n  nethical policy shadow 3fa9c1d2\n  nethical policy shadow off")]
-    Shadow(bundles::ShadowArgs),
     /// Show which past decisions a new policy file would change.
     #[command(after_help = replay::HELP)]
     Replay(replay::ReplayArgs),
@@ -88,8 +74,7 @@ pub enum PolicyCommand {
         Examples:\n  nethical policy explain 12.1.4\n  nethical policy explain 12.1.4 -o json")]
     Explain(explain::ExplainArgs),
     /// Remove an uploaded policy bundle that is not in use.
-    #[command(after_help = "You cannot remove the active policy bundle, the bundle that was active before it, or a \
-        bundle that is being tried as a canary or in shadow mode.\n\n\
+    #[command(after_help = "You cannot remove the active policy bundle or the bundle that was active before it.\n\n\
         Example:\n  nethical policy remove 3fa9c1d2")]
     Remove(bundles::DigestArgs),
     /// Print the policies in use, or those of an uploaded policy bundle.
@@ -119,7 +104,6 @@ pub async fn run(command: PolicyCommand, format: Format) -> anyhow::Result<()> {
         PolicyCommand::Activate(args) => bundles::activate(args, format).await,
         PolicyCommand::Rollback(scope) => bundles::rollback(scope, format).await,
         PolicyCommand::List(scope) => bundles::list(scope, format).await,
-        PolicyCommand::Shadow(args) => bundles::shadow(args, format).await,
         PolicyCommand::Replay(args) => replay::run(args, format).await,
         PolicyCommand::Explain(args) => explain::run(args, format).await,
         PolicyCommand::Remove(args) => bundles::remove(args, format).await,

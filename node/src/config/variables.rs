@@ -42,7 +42,7 @@ const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ("NETHICAL_ENABLE_QUOTA", "configured limits are always applied"),
     (
         "NETHICAL_ENABLE_SHADOW_MODE",
-        "set detector.url to run a model, and use `nethical policy shadow` to try a policy that reads its result \
+        "set detector.url to run a model, and use `@mode(\"observe\")` to try a rule that reads its result \
         (docs/how-to/external-detector.md)",
     ),
     ("NETHICAL_ENABLE_SLA_MONITORING", "service levels are always measured"),

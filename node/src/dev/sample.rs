@@ -24,8 +24,8 @@ use nethical_client::Client;
 use nethical_protocol::action::Action;
 use nethical_protocol::action::price::{INPUT, OUTPUT};
 use nethical_protocol::api::{
-    AgentHoldRequest, ApprovalQuery, ChangePrices, DenyAction, DenyRequest, GetApproval, LimitRequest, ListApprovals,
-    ListLimits, ListPrices, Operation, PriceChange, PutLimit, PutLimitQuery, PutPolicy, PutPolicyQuery, PutTenant,
+    ActivateQuery, AgentHoldRequest, ApprovalQuery, ChangePrices, DenyAction, DenyRequest, GetApproval, LimitRequest,
+    ListApprovals, ListLimits, ListPrices, Operation, PriceChange, PutLimit, PutLimitQuery, PutPolicy, PutTenant,
     QuarantineAgent, TenantQuery,
 };
 use nethical_protocol::control::TenantSpec;
@@ -155,7 +155,7 @@ impl Sample {
         let name = &tenant.name;
         let body = TenantSpec { home: Some(home.to_owned()), ..TenantSpec::named(name.as_str()) };
         self.call(PutTenant { tenant: name.clone(), body }).await?;
-        let query = PutPolicyQuery { tenant: Some(name.clone()), force: true };
+        let query = ActivateQuery { tenant: Some(name.clone()), force: true };
         self.call(PutPolicy { query, body: tenant.policy.clone() }).await?;
         for limit in tenant.limits() {
             self.call(PutLimit { query: PutLimitQuery::default(), body: LimitRequest::from(&limit) }).await?;

@@ -195,7 +195,6 @@ pub(crate) fn decision(request_id: &str) -> Decision {
             policy: ControlRevision(1),
             control: ControlRevision(2),
             bundle: String::new(),
-            canary: false,
             tenant_bundle: None,
         },
         decided_at_ns: 1_700_000_000_000_000_000,

@@ -25,8 +25,8 @@ use nethical_cluster::audit::storage::warm_tier::{TIER_BYTES, TIER_SEGMENTS};
 use nethical_cluster::backup::status::{AGE_SECONDS as BACKUP_AGE_SECONDS, VERIFIED_AGE_SECONDS};
 use nethical_cluster::checksums::DIVERGED_REPLICAS;
 use nethical_cluster::decide::actor::supervisor::ACTOR_PANICS_TOTAL;
+use nethical_cluster::decide::agent_names::DROPPED_TOTAL as NAMES_DROPPED_TOTAL;
 use nethical_cluster::decide::external::SCANS_TOTAL as DETECTOR_SCANS_TOTAL;
-use nethical_cluster::decide::observers::agent_names::DROPPED_TOTAL as NAMES_DROPPED_TOTAL;
 use nethical_cluster::membership::health::{
     CLUSTER_VERSION, CONTROL_LAST_CONTACT_SECONDS, DEGRADATION_LEVEL, MEMBERS, MOVES_IN_PROGRESS, REPLICA_LAG_ENTRIES,
     UNDER_REPLICATED, WITHOUT_LEADER,
@@ -227,9 +227,6 @@ declare_metrics! {
         "Requests refused from a cache because they repeat an action that recently exceeded a limit";
     Counter "nethical_policy_cache_lookups_total", "Policy evaluations, by whether the result was cached";
     Counter "nethical_stale_evaluations_total", "Evaluations repeated because the policy or agent state had changed";
-    Counter "nethical_canary_verdicts_total", "Decisions during a canary rollout, by policy bundle and verdict";
-    Counter "nethical_shadow_verdicts_total",
-        "Decisions evaluated by a shadow policy, by the verdicts of the active policy and the shadow policy";
     Counter EVENTS_TOTAL, "Responses that count towards a service level objective, by tenant and objective";
     Counter VIOLATIONS_TOTAL, "Responses that missed the target of a service level objective";
     Gauge BUDGET_RATIO, "Share of the responses that may miss the target of a service level objective";

@@ -1,8 +1,7 @@
-//! Administration API for policy bundles, canaries and replays.
+//! Administration API for policy bundles and replays.
 //!
-//! A *bundle* is a set of Cedar policies. A *canary* is a bundle that is being tried on a
-//! percentage of agents. A *shadow* bundle is evaluated only for comparison and never affects
-//! decisions. A *replay* evaluates recorded decisions again with a candidate bundle.
+//! A *bundle* is a set of Cedar policies. A *replay* evaluates recorded decisions again with a
+//! candidate bundle.
 //!
 //! Every submitted policy is a *layer* on a *base*, which is a set of rules that ships with
 //! Nethical. The node combines the two into the bundle.
@@ -37,20 +36,14 @@ operations! {
     /// The request fails with `policy-too-restrictive` if the bundle would block more than half of
     /// the actions that were recently allowed. It fails with `policy-removes-base` if rules of the
     /// active base would be lost without being disabled.
-    PutPolicy: PUT "/v1/policy" query: PutPolicyQuery, body: Text String, -> Activation,
+    PutPolicy: PUT "/v1/policy" query: ActivateQuery, body: Text String, -> Activation,
         Manage in (query), pending if |done| done.ack.is_pending();
 
-    /// Stop the canary rollout, or reactivate the previous bundle if no canary is running.
+    /// Reactivate the previous bundle.
     ///
     /// No safety check refuses a rollback. The response lists the `forbid` rules that it removes.
     RollbackPolicy: POST "/v1/policy/rollback" query: PolicyQuery, -> Activation,
         Manage in (query), pending if |done| done.ack.is_pending();
-
-    /// Start or stop evaluating a stored bundle in shadow mode.
-    ///
-    /// The shadow bundle is evaluated alongside the active bundle, and never affects decisions.
-    ShadowPolicy: PUT "/v1/policy/shadow" body: Json ShadowRequest, -> ControlAck,
-        Operate in cluster, pending if ControlAck::is_pending;
 
     /// Validate a draft bundle, and optionally evaluate an action against it.
     ///
@@ -80,11 +73,11 @@ operations! {
 
     /// Remove a stored bundle.
     ///
-    /// The active, previous, canary and shadow bundles cannot be removed.
+    /// The active and previous bundles cannot be removed.
     RemovePolicy: DELETE "/v1/policies/{digest}" (digest: String) query: PolicyQuery, -> ControlAck,
         Manage in (query), pending if ControlAck::is_pending;
 
-    /// Activate a stored bundle, either for all agents or as a canary for a percentage of agents.
+    /// Activate a stored bundle.
     ///
     /// The request fails with `policy-too-restrictive` if the bundle would block more than half of
     /// the actions that were recently allowed. It fails with `policy-removes-base` if rules of the
@@ -115,7 +108,7 @@ macro_rules! scoped_by_tenant {
     )+};
 }
 
-scoped_by_tenant!(PolicyQuery, PutPolicyQuery, ActivateQuery, ReplayQuery, super::RevertRequest);
+scoped_by_tenant!(PolicyQuery, ActivateQuery, ReplayQuery, super::RevertRequest);
 
 /// A draft policy bundle to validate.
 #[skip_serializing_none]
@@ -179,35 +172,10 @@ pub struct PolicyProblem {
     pub help: String,
 }
 
-/// A request to start or stop evaluating a bundle in shadow mode.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ShadowRequest {
-    /// The bundle's digest, or null to stop shadow evaluation. The field is required, so that a
-    /// misspelled field name cannot stop shadow evaluation by accident.
-    #[serde(deserialize_with = "Option::deserialize")]
-    #[schema(required, pattern = "^[0-9a-f]{64}$")]
-    pub digest: Option<String>,
-}
-
-/// Query parameters for activating a stored bundle.
+/// Query parameters for activating a bundle.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ActivateQuery {
-    /// Start a canary that applies the bundle to this percentage of agents. By default, the bundle
-    /// applies to all agents.
-    #[schema(minimum = 1, maximum = 100)]
-    pub canary_percent: Option<u8>,
-    /// The tenant that owns the bundle. By default, the bundle belongs to the cluster. Tenant
-    /// bundles do not support canaries.
-    pub tenant: Option<String>,
-    /// If true, activate the bundle without the safety checks.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub force: bool,
-}
-
-/// Query parameters for uploading and activating a bundle.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct PutPolicyQuery {
-    /// The tenant that will own the bundle. By default, the bundle belongs to the cluster.
+    /// The tenant that owns the bundle. By default, the bundle belongs to the cluster.
     pub tenant: Option<String>,
     /// If true, activate the bundle without the safety checks.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -267,9 +235,6 @@ pub struct PolicyView {
     pub base: Option<PolicyBase>,
     /// The Cedar text that is evaluated: the layer, followed by the base's rules that apply.
     pub effective_text: String,
-    /// The canary bundle that applies to a percentage of agents. Absent if there is no canary, or
-    /// if a stored bundle was requested.
-    pub canary: Option<CanaryView>,
 }
 
 /// One row in the table of a bundle's rules.
@@ -318,48 +283,6 @@ impl fmt::Display for PolicyBase {
     }
 }
 
-/// A canary bundle and its decision counts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct CanaryView {
-    /// The digest of the canary bundle.
-    pub digest: String,
-    /// The percentage of agents that the canary applies to.
-    pub percent: u8,
-    /// The revision of the cluster's configuration in which this percentage was set.
-    pub since: u64,
-    /// Decisions made with the active bundle while the canary has been running. The counts are a
-    /// lower bound, because they cover only the responding nodes and reset when a node restarts.
-    pub by_active: VerdictCounts,
-    /// Decisions made with the canary bundle, counted in the same way as `by_active`.
-    pub by_canary: VerdictCounts,
-}
-
-/// Decision counts by policy verdict.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct VerdictCounts {
-    /// Total number of decisions.
-    pub decisions: u64,
-    /// Number of `allow` verdicts.
-    pub allow: u64,
-    /// Number of `restrict` verdicts.
-    pub restrict: u64,
-    /// Number of `escalate` verdicts.
-    pub escalate: u64,
-    /// Number of `block` verdicts.
-    pub block: u64,
-    /// Number of `terminate` verdicts.
-    pub terminate: u64,
-}
-
-impl VerdictCounts {
-    /// Builds the counts from an array that has one number per verdict, from `allow` to
-    /// `terminate`.
-    pub fn of(counts: [u64; 5]) -> Self {
-        let [allow, restrict, escalate, block, terminate] = counts;
-        Self { decisions: counts.iter().sum(), allow, restrict, escalate, block, terminate }
-    }
-}
-
 /// The response to storing a bundle.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -373,40 +296,11 @@ pub struct StoredPolicy {
 }
 
 /// All bundles of the cluster, or of a tenant.
-#[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyList {
-    /// The bundles, ordered by state: active, canary, shadow, previous, then stored. Bundles in the
-    /// same state are listed newest first.
+    /// The bundles, ordered by state: active, previous, then stored. Bundles in the same state are
+    /// listed newest first.
     pub bundles: Vec<BundleSummary>,
-    /// How often the shadow bundle agrees with the active bundle. Absent if there is no shadow
-    /// bundle.
-    pub agreement: Option<Agreement>,
-}
-
-/// Comparison of a shadow bundle with the active bundle.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Agreement {
-    /// The digest of the shadow bundle.
-    pub digest: String,
-    /// Number of decisions compared. This is a lower bound, because it covers only the responding
-    /// nodes and resets when a node restarts.
-    pub decisions: u64,
-    /// Number of decisions for which both bundles gave the same policy verdict.
-    pub agreed: u64,
-    /// Decision counts for each pair of verdicts, in order of severity.
-    pub pairs: Vec<VerdictPair>,
-}
-
-/// Number of decisions with this pair of policy verdicts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct VerdictPair {
-    /// Verdict of the active bundle.
-    pub enforced: Verdict,
-    /// Verdict of the shadow bundle.
-    pub shadow: Verdict,
-    /// Number of decisions.
-    pub count: u64,
 }
 
 /// Summary information about a stored bundle.
@@ -423,11 +317,10 @@ pub struct BundleSummary {
     pub rules: usize,
     /// Size of the text, in bytes.
     pub bytes: usize,
-    /// The bundle's state: `active`, `canary`, `shadow`, `previous` or `stored`.
+    /// The bundle's state: `active`, `previous` or `stored`.
     #[schema(value_type = schema::BundleState)]
     pub state: String,
-    /// The revision of the cluster's configuration in which the bundle became the active or the
-    /// shadow bundle. For a canary, it is the revision in which the current percentage was set. For
+    /// The revision of the cluster's configuration in which the active bundle was activated. For
     /// other bundles, it is the revision in which the bundle was stored.
     pub since: u64,
 }
@@ -501,9 +394,6 @@ pub struct VerdictChange {
     pub action: String,
     /// The configuration revision that activated the policy used for the decision.
     pub policy: u64,
-    /// True if the decision was made with the canary bundle instead of the active bundle.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub canary: bool,
     /// The policy verdict that was originally recorded.
     pub recorded: Verdict,
     /// The policy verdict that the candidate bundle gives.

@@ -6,23 +6,19 @@
 //! - A decision records the control revision from the last `Control` leaf before it, and must use
 //!   the policy that was active at that revision. The check learns when each policy became active
 //!   by comparing the decisions in all logs.
-//! - A canary policy covers the same subset of agents in all logs, and the rule that it adds
-//!   applies to no other agents.
+//! - Whether the rule of the stricter policy applies depends only on the policy revision.
 //! - Whether a tenant-specific rule applies depends only on the control revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nethical_audit::leaf::{DecisionFlags, DecisionLeaf, LeafEvent};
-use nethical_policy::layer::{NO_BASE, Scope, expand};
-use nethical_policy::{digest_of, rule_hash};
+use nethical_audit::leaf::LeafEvent;
+use nethical_policy::rule_hash;
 use nethical_protocol::action::ActionKind;
-use nethical_protocol::canary::Canary;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{GroupId, KeyedId};
 
 use super::{Findings, Log};
-use crate::plan::AdminOpKind;
-use crate::plan::tenants::{STRICTER_RULE, TENANT_RULE, bundle_of};
+use crate::plan::tenants::{STRICTER_RULE, TENANT_RULE};
 
 /// Finds decisions that were evaluated against a policy or control revision that was not active.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
@@ -32,7 +28,7 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
         _ => None,
     });
     let policies: BTreeSet<u64> = decisions.collect();
-    let mut found = shares(findings, &logs);
+    let mut found = cluster_rules(&logs);
     found.extend(tenant_rules(&logs));
     found.extend(logs.into_values().flat_map(|log| in_log(log, &policies)));
     found
@@ -62,52 +58,22 @@ fn tenant_rules(logs: &BTreeMap<GroupId, &Log>) -> Vec<String> {
     found
 }
 
-/// Finds decisions that used the canary policy when they should have used the active policy, or the
-/// reverse.
-fn shares(findings: &Findings<'_>, logs: &BTreeMap<GroupId, &Log>) -> Vec<String> {
-    let orders = || findings.plan.work.orders.iter().map(|order| &order.order);
-    let mut percents: BTreeSet<u8> = BTreeSet::from([0]);
-    percents.extend(orders().filter_map(|order| match order {
-        AdminOpKind::Canary { percent } => Some(*percent),
-        _ => None,
-    }));
-    let is_strict_for_all = orders().any(|order| matches!(order, AdminOpKind::Policy { strict: true }));
-    let stricter = expand(&bundle_of(&findings.plan.work, true), NO_BASE, Scope::Cluster).expect("a valid layer");
-    let digest = digest_of(&stricter);
-    let mut by_revision: BTreeMap<u64, Vec<(KeyedId, bool)>> = BTreeMap::new();
-    let mut found = Vec::new();
+/// Checks that, at each policy revision, the rule of the stricter policy applies to either all or
+/// none of the matching actions.
+fn cluster_rules(logs: &BTreeMap<GroupId, &Log>) -> Vec<String> {
+    let mut outcomes: BTreeMap<u64, BTreeSet<bool>> = BTreeMap::new();
     for leaf in logs.values().flat_map(|log| &log.leaves) {
         let LeafEvent::Decision(decision) = &leaf.event else { continue };
-        let by_canary = decision.flags.contains(DecisionFlags::CANARY);
-        by_revision.entry(decision.policy_rev).or_default().push((decision.agent, by_canary));
-        let place = format!("partition {} leaf {}", leaf.group, leaf.leaf_index);
-        found.extend(wrong_rules(decision, by_canary, is_strict_for_all).map(|what| format!("{place} {what}")));
-    }
-    for (revision, decided) in by_revision {
-        let explains = |percent: &u8| {
-            let canary = Canary { digest, percent: *percent };
-            decided.iter().all(|(agent, by_canary)| canary.takes(*agent) == *by_canary)
-        };
-        if !percents.iter().any(explains) {
-            found.push(format!(
-                "no canary percentage explains which agents used the canary policy at policy revision {revision}"
-            ));
+        if decision.action_kind == ActionKind::Message as u8 && decision.policy_verdict <= Verdict::Block as u8 {
+            let applied = decision.rules.contains(&rule_hash(STRICTER_RULE));
+            outcomes.entry(decision.policy_rev).or_default().insert(applied);
         }
     }
-    found
-}
-
-/// Checks that the canary rule matches exactly the decisions that it should. This rule is the only
-/// extra rule of the stricter policy that a run may activate. A decision need not list the canary
-/// rule if a rule with a more severe verdict took precedence.
-fn wrong_rules(decision: &DecisionLeaf, by_canary: bool, is_strict_for_all: bool) -> Option<&'static str> {
-    let applies = decision.action_kind == ActionKind::Message as u8 && decision.policy_verdict <= Verdict::Block as u8;
-    let speaks = decision.rules.contains(&rule_hash(STRICTER_RULE));
-    match (by_canary, speaks) {
-        (true, false) if applies => Some("is marked as a canary decision, but the canary rule did not match"),
-        (false, true) if !is_strict_for_all => Some("is not marked as a canary decision, but the canary rule matched"),
-        _ => None,
-    }
+    outcomes
+        .iter()
+        .filter(|(_, applied)| applied.len() > 1)
+        .map(|(revision, _)| format!("actions were evaluated under two policy bundles at policy revision {revision}"))
+        .collect()
 }
 
 fn in_log(log: &Log, policies: &BTreeSet<u64>) -> Vec<String> {

@@ -229,7 +229,7 @@ fn draw_work(rng: &mut ChaCha12Rng, length_ms: u64, shape: &Shape) -> WorkSpec {
             3 => AdminOpKind::Pace { rate: rng.random_range(1..=pace.0), burst: rng.random_range(1..=pace.1) },
             6..8 => AdminOpKind::Stop { for_ms: rng.random_range(1_000..6_000), lapses: rng.random_bool(0.5) },
             4 => AdminOpKind::Purse { cap: rng.random_range(1..=purse) },
-            _ => AdminOpKind::of_policy(rng.random_bool(0.5), at_ms),
+            _ => AdminOpKind::Policy { strict: rng.random_bool(0.5) },
         };
         orders.push(AdminOp { at_ms, order });
     }

@@ -23,7 +23,7 @@ const APPROVAL_RULE: &str = "\n@id(\"ask-a-person\")\n@reason(\"somebody must ag
 forbid (principal, action, resource == Tool::\"wire\");\n";
 
 /// Returns the policy of a run, as a layer on the default base. With `strict`, returns the stricter
-/// version that canary rollouts and some policy changes activate.
+/// version that some policy changes activate.
 pub fn bundle_of(work: &WorkSpec, strict: bool) -> String {
     let asks = if work.approvals > 0 { APPROVAL_RULE } else { "" };
     format!("{}{asks}{}", Base::DEFAULT.empty_layer(), if strict { STRICTER } else { "" })

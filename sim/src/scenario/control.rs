@@ -199,28 +199,6 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "canary-during-isolation",
-        what: "A canary policy is rolled out to a third of the agents, then to two thirds, and rolled back while each \
-             node in turn is isolated, and every leader must evaluate each agent under either the active or the \
-             canary policy.",
-        expected: Expected::Good,
-        seen: &[
-            "a canary bundle was used for a decision",
-            "an action was blocked by policy",
-            "the policy changed while an action was evaluated",
-        ],
-        bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
-        build: |seed| {
-            let canary = |percent| AdminOpKind::Canary { percent };
-            let draft = PlanBuilder::three(seed).order(8_500, canary(33)).order(12_500, canary(66));
-            let draft = draft.order(16_500, canary(0)).order(19_500, canary(50));
-            // Delay Raft proposals, so that some actions are evaluated before a policy change has
-            // reached the partition's log.
-            let draft = draft.at(8_000, 15_000, wait("propose.before", 150));
-            (0..3).fold(draft, |draft, turn| draft.alone(8_000 + turn * 5_000, 3_000, &[turn + 1])).done()
-        },
-    },
-    Scenario {
         name: "control-group-unreachable",
         what: "The control group has no quorum for 16 seconds, and partition leaders must refuse requests after ten \
                seconds.",

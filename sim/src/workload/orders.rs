@@ -96,7 +96,6 @@ impl Workload {
                 let put = self.put_policy(&mut rng, Some(SPREAD), tenant_bundle(strict));
                 ("policy", format!("strict for {SPREAD}: {strict}"), put.await)
             }
-            AdminOpKind::Canary { percent } => ("canary", format!("{percent} %"), self.canary(&mut rng, percent).await),
         };
         self.history.ordered(done.is_ok());
         let words = done.map_or_else(|problem| format!("{what}: {problem}"), |()| what.clone());
@@ -140,11 +139,6 @@ impl Workload {
         .await
     }
 
-    async fn canary(&self, rng: &mut ChaCha12Rng, percent: u8) -> Result<(), Problem> {
-        let stricter = self.policy(true);
-        self.administer(rng, move |service| set_canary(service, stricter.clone(), percent)).await
-    }
-
     async fn put_rules(&self, rng: &mut ChaCha12Rng, spec: QuarantineSpec) -> Result<(), Problem> {
         self.administer(rng, move |service| {
             let spec = spec.clone();
@@ -161,7 +155,7 @@ impl Workload {
         text: String,
     ) -> Result<(), Problem> {
         self.administer(rng, move |service| {
-            let query = PutPolicyQuery { tenant: tenant.map(str::to_owned), force: true };
+            let query = ActivateQuery { tenant: tenant.map(str::to_owned), force: true };
             let put = PutPolicy { query, body: text.clone() };
             async move { service.execute(put).await.and_then(|done| in_force(done.ack)) }
         })
@@ -236,34 +230,6 @@ impl Workload {
         };
         let words = format!("{} {words}", if agent.is_empty() { "everybody" } else { agent });
         self.fleet.event(None, kind, &[("what", Field::Text(&words))]);
-    }
-}
-
-/// Activates the stricter policy as a canary for `percent` percent of agents. If `percent` is 0,
-/// ends the canary with a rollback. The rollback is skipped if no canary is active, because it
-/// would then revert the active policy.
-async fn set_canary(
-    service: nethical_cluster::service::ClusterService,
-    stricter: String,
-    percent: u8,
-) -> Result<(), Problem> {
-    if percent > 0 {
-        let stored = service.execute(StorePolicy { query: PolicyQuery::default(), body: stricter }).await?;
-        let digest = stored.digest;
-        in_force(stored.ack)?;
-        return service
-            .execute(ActivatePolicy {
-                digest,
-                query: ActivateQuery { canary_percent: Some(percent), tenant: None, force: true },
-            })
-            .await
-            .and_then(|done| in_force(done.ack));
-    }
-    match service.execute(GetPolicy { query: PolicyQuery::default() }).await?.canary {
-        Some(_) => {
-            service.execute(RollbackPolicy { query: PolicyQuery::default() }).await.and_then(|done| in_force(done.ack))
-        }
-        None => Ok(()),
     }
 }
 

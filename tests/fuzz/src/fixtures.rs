@@ -83,7 +83,6 @@ fn decide_command() -> DecideV1 {
         reserve_ttl_s: 60,
         billing: Default::default(),
         policy_rev: ControlRevision(2),
-        by_canary: false,
         agent_version,
         session_version: 0,
         evaluation: Default::default(),

@@ -161,7 +161,6 @@ fn body_of(method: &str, path: &str) -> Value {
         "/v1/policy" | "/v1/policies" | "/v1/policy/replay" => json!(POLICY),
         "/v1/session/authorization" => json!({ "issuer": "none" }),
         "/v1/policy/check" => json!({ "text": POLICY }),
-        "/v1/policy/shadow" => json!({ "digest": null }),
         "/v1/holds" if method == "DELETE" => json!({ "scope": "tool", "tenant": OWN, "tool": "never_held" }),
         "/v1/holds" => json!({ "scope": "tool", "tenant": OWN, "tool": "unused", "allow_unmatched": true }),
         "/v1/prices" => {

@@ -74,11 +74,11 @@ fn a_rollback_reports_the_protection_that_it_removes() {
         assert!(said.contains(part), "{said}");
     }
 
-    let canary = format!("{WITHOUT_BASE}{NO_HELM}");
-    let (_, stored) = cluster.post(1, "/v1/policies", canary.as_bytes()).expect("an answer");
+    let stricter = format!("{WITHOUT_BASE}{NO_HELM}");
+    let (_, stored) = cluster.post(1, "/v1/policies", stricter.as_bytes()).expect("an answer");
     let digest = stored["digest"].as_str().expect("a digest");
-    cluster.post(1, &format!("/v1/policies/{digest}/activate?canary_percent=50"), b"").expect("an answer");
-    assert_eq!(roll_back()["replay"]["removed_rules"], json!(["no-helm"]), "the canary has ended");
+    cluster.post(1, &format!("/v1/policies/{digest}/activate?force=true"), b"").expect("an answer");
+    assert_eq!(roll_back()["replay"]["removed_rules"], json!(["no-helm"]));
 
     put(&cluster, 1, "?tenant=t", NO_HELM);
     let (_, done) = cluster.post(2, "/v1/policy/rollback?tenant=t", b"").expect("an answer");

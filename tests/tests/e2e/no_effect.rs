@@ -25,7 +25,6 @@ const CASES: &[(&str, Expected)] = &[
     ("tenant put orchard", Unchanged),
     ("tenant put orchard --timezone Europe/Rome", Succeeds),
     ("tenant put-rules orchard", Unchanged),
-    ("policy shadow off", Unchanged),
     ("cluster block add 203.0.113.0/24", Succeeds),
     ("cluster block add 203.0.113.0/24", Unchanged),
     ("node undrain 1", Unchanged),

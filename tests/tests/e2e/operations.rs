@@ -61,7 +61,6 @@ fn handlers_refuse_invalid_requests() {
         ("PUT", "/v1/tenants/t", json!({ "tenant": "u" }), 422),
         ("DELETE", "/v1/policies/abc", Value::Null, 400),
         ("PUT", "/v1/tenants/t", json!({ "sla": { "availability_ppm": 1_000_000 } }), 422),
-        ("PUT", "/v1/policy/shadow", json!({ "digest": "off" }), 400),
         ("POST", activate.as_str(), Value::Null, 400),
         ("PUT", "/v1/limits", json!({ "id": "x" }), 400),
         ("POST", "/v1/holds", json!({ "scope": "region", "region": "" }), 400),

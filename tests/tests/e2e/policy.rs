@@ -43,7 +43,7 @@ fn state_of(list: &Value, digest: &Value) -> String {
 }
 
 #[tokio::test]
-async fn a_bundle_is_validated_stored_shadowed_replayed_activated_and_rolled_back() {
+async fn a_bundle_is_validated_stored_replayed_activated_and_rolled_back() {
     let cluster = Cluster::start_three_nodes_in_zones(3).expect("a cluster");
     let directory = tempfile::tempdir().expect("a directory");
     let allows = file(directory.path(), "a.cedar", ALLOWS);
@@ -65,33 +65,21 @@ async fn a_bundle_is_validated_stored_shadowed_replayed_activated_and_rolled_bac
     let digest = ok(&cluster, &["policy", "put", &blocks])["digest"].clone();
     assert_eq!(state_of(&ok(&cluster, &["policy", "list"]), &digest), "stored");
     assert_eq!(decide(&cluster, "refund")["verdict"], "allow");
-
-    // A shadow policy does not affect decisions, but its verdicts are counted and recorded.
-    let prefix = &digest.as_str().expect("a digest")[..8];
-    ok(&cluster, &["policy", "shadow", prefix]);
-    let shadowed = decide(&cluster, "refund");
-    assert_eq!((&shadowed["verdict"], &decide(&cluster, "find")["verdict"]), (&json!("allow"), &json!("allow")));
-    let list = ok(&cluster, &["policy", "list"]);
-    let agreement = &list["agreement"];
-    assert_eq!((&agreement["decisions"], &agreement["agreed"]), (&json!(2), &json!(1)), "{list}");
-    assert_eq!(agreement["pairs"][1], json!({ "enforced": "allow", "shadow": "block", "count": 1 }));
-    let entries = ok(&cluster, &["audit", "query", "--tenant", "t"]);
-    let entries = entries["entries"].as_array().expect("entries");
-    let entry = entries.iter().find(|entry| entry["decision_id"] == shadowed["decision_id"]).expect("the entry");
-    assert_eq!(entry["body"]["shadow"]["verdict"], "block", "{entry}");
+    assert_eq!(decide(&cluster, "find")["verdict"], "allow");
 
     // A replay of the recorded decisions shows that the bundle would change the verdict of every
     // refund.
     let (status, page) = cluster.post(3, "/v1/policy/replay", BLOCKS_REFUNDS.as_bytes()).expect("an answer");
     assert_eq!(
         (status, &page["decisions"], &page["unchanged"], &page["skipped"]),
-        (200, &json!(4), &json!(1), &json!([]))
+        (200, &json!(3), &json!(1), &json!([]))
     );
     let flips = page["changed"].as_array().expect("flips");
-    assert_eq!(flips.len(), 3);
+    assert_eq!(flips.len(), 2);
     assert!(flips.iter().all(|flip| flip["action"] == "refund" && flip["rules"] == json!(["no-refunds"])), "{page}");
 
     // Activate the bundle, and roll it back.
+    let prefix = &digest.as_str().expect("a digest")[..8];
     ok(&cluster, &["policy", "activate", prefix]);
     assert_eq!(decide(&cluster, "refund")["verdict"], "block");
     let list = ok(&cluster, &["policy", "list"]);
@@ -180,70 +168,6 @@ fn a_rollback_names_the_active_bundle_and_the_target_of_another_rollback() {
     }
 }
 
-/// Submits a refund for each of 40 agents through every node. Returns the agents that the canary
-/// bundle blocked, and checks that the active bundle allowed all the others.
-fn blocked(cluster: &Cluster, name: &str, canary: &Value, active: &Value) -> Vec<u32> {
-    let is_blocked = |agent: &u32| {
-        let responses = [1, 2, 3].map(|node| decide_for(cluster, node, &format!("{name}-{agent}"), "refund"));
-        let by_canary = responses[0]["revision"]["canary"] == true;
-        let (verdict, bundle) = if by_canary { ("block", canary) } else { ("allow", active) };
-        for answer in &responses {
-            assert_eq!((&answer["verdict"], &answer["revision"]["bundle"]), (&json!(verdict), bundle), "{answer}");
-        }
-        by_canary
-    };
-    (0..40).filter(is_blocked).collect()
-}
-
-#[tokio::test]
-#[ignore = "slow: rolls out many revisions"]
-async fn slow_a_canary_decides_for_the_same_agents_everywhere_and_is_widened_ended_and_promoted() {
-    let cluster = Cluster::start_three_nodes_in_zones(12).expect("a cluster");
-    let directory = tempfile::tempdir().expect("a directory");
-    let path = |name, text| file(directory.path(), name, text).display().to_string();
-    ok(&cluster, &["policy", "put", &path("a.cedar", ALLOWS), "--activate", "--force"]);
-    let active = cluster.get(1, "/v1/policy").expect("a policy")["digest"].clone();
-    let canary = ok(&cluster, &["policy", "put", &path("b.cedar", BLOCKS_REFUNDS)])["digest"].clone();
-    let digest = canary.as_str().expect("a digest");
-
-    ok(&cluster, &["policy", "activate", &digest[..8], "--canary", "30"]);
-    let few = blocked(&cluster, "agent", &canary, &active);
-    assert!((1..30).contains(&few.len()), "{few:?}");
-    ok(&cluster, &["policy", "activate", &digest[..8], "--canary", "70", "--force"]);
-    let more = blocked(&cluster, "agent", &canary, &active);
-    assert!(more.len() > few.len() && more.len() < 40, "{few:?} {more:?}");
-    assert!(few.iter().all(|agent| more.contains(agent)), "a wider canary keeps its agents: {few:?} {more:?}");
-
-    let shown = ok(&cluster, &["policy", "show"]);
-    let rollout = &shown["canary"];
-    let by_canary = 3 * (few.len() + more.len());
-    assert_eq!((&rollout["percent"], &rollout["digest"]), (&json!(70), &canary), "{shown}");
-    assert_eq!(
-        (&rollout["by_canary"]["decisions"], &rollout["by_canary"]["block"]),
-        (&json!(by_canary), &json!(by_canary))
-    );
-    assert_eq!(rollout["by_active"]["allow"], json!(240 - by_canary), "{rollout}");
-    assert_eq!(state_of(&ok(&cluster, &["policy", "list"]), &canary), "canary");
-
-    // A replay evaluates the candidate bundle against every recorded decision, whether the canary
-    // or the active bundle made that decision.
-    let (status, page) = cluster.post(3, "/v1/policy/replay", BLOCKS_REFUNDS.as_bytes()).expect("an answer");
-    assert_eq!((status, &page["unchanged"], &page["skipped"]), (200, &json!(by_canary), &json!([])), "{page}");
-    let (status, page) = cluster.post(3, "/v1/policy/replay", ALLOWS.as_bytes()).expect("an answer");
-    let flips = page["changed"].as_array().expect("flips");
-    assert_eq!((status, flips.len()), (200, by_canary));
-    assert!(flips.iter().all(|flip| flip["canary"] == true && flip["recorded"] == "block"), "{page}");
-
-    // End the canary rollout, restart it for 1% of agents, and then promote the bundle.
-    ok(&cluster, &["policy", "rollback"]);
-    assert_eq!(blocked(&cluster, "other", &canary, &active), [] as [u32; 0]);
-    ok(&cluster, &["policy", "activate", digest, "--canary", "1"]);
-    ok(&cluster, &["policy", "activate", digest, "--force"]);
-    let all = decide(&cluster, "refund");
-    assert_eq!((&all["verdict"], &all["revision"]["bundle"]), (&json!("block"), &canary), "{all}");
-    assert_eq!(all["revision"].get("canary"), None, "the canary has become the active bundle");
-}
-
 #[tokio::test]
 async fn every_invalid_bundle_request_is_refused_with_an_error_code_and_changes_nothing() {
     let cluster = &shared::exclusive_cluster();
@@ -273,10 +197,7 @@ async fn every_invalid_bundle_request_is_refused_with_an_error_code_and_changes_
     let unknown = "ab".repeat(32);
     for (path, code) in [
         (format!("/v1/policies/{unknown}/activate"), "not-found"),
-        (format!("/v1/policies/{unknown}/activate?canary_percent=5"), "not-found"),
-        (format!("/v1/policies/{active}/activate?canary_percent=5"), "invalid-change"),
-        (format!("/v1/policies/{active}/activate?canary_percent=0"), "invalid-change"),
-        (format!("/v1/policies/{active}/activate?canary_percent=256"), "malformed-request"),
+        (format!("/v1/policies/{active}/activate?force=maybe"), "malformed-request"),
         ("/v1/policies/abcd/activate".to_owned(), "malformed-request"),
         ("/v1/policy/rollback".to_owned(), "invalid-change"),
     ] {

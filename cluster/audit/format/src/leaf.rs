@@ -127,7 +127,7 @@ pub struct DecisionLeaf {
     pub resource: KeyedId,
     /// The kind of action, as an index into `ActionKind::ALL`.
     pub action_kind: u8,
-    /// The configuration revision that set the active policy and its canary version, if any.
+    /// The configuration revision that set the active policy.
     pub policy_rev: u64,
     /// Latest revision of the cluster's configuration that the Raft group had applied.
     pub control_rev: u64,
@@ -184,9 +184,6 @@ bitflags! {
         const AUTOMATED = 1 << 1;
         /// More limits matched than the leaf lists. Set by `encode`.
         const QUOTA_CUT = 1 << 2;
-        /// The policy verdict came from the canary version of the policy instead of the active
-        /// version.
-        const CANARY = 1 << 3;
         /// The action was critical, so it could use the capacity that limits set aside for critical
         /// actions.
         const CRITICAL = 1 << 4;

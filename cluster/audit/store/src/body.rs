@@ -18,7 +18,7 @@ use nethical_protocol::action::price::Price;
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::api::ApprovalScope;
 use nethical_protocol::control::{HoldSpec, Redaction};
-use nethical_protocol::decision::{AgentStatus, Verdict};
+use nethical_protocol::decision::AgentStatus;
 use nethical_protocol::frame;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::json::Json;
@@ -39,9 +39,6 @@ pub enum BodyV1 {
         evaluation: EvaluationV1,
         /// The inputs to policy evaluation other than the action.
         seen: PolicyFactsV1,
-        /// Result of the shadow policy, which is evaluated but not enforced. It is `None` if no
-        /// shadow policy was configured.
-        shadow: Option<ShadowV1>,
         /// Version of the detectors that scanned the action.
         detectors: u16,
         /// The redaction that was applied to the action and the policy inputs before encryption.
@@ -111,7 +108,7 @@ pub struct PolicyFactsV1 {
     /// The time in the tenant's time zone.
     pub time: LocalTime,
     /// The quota level of each limit, by limit id. The level indicates how much of the limit was
-    /// left. Only limits that the active, canary or shadow policy bundle refers to are listed.
+    /// left. Only limits that the active policy bundles refer to are listed.
     pub bands: Vec<(String, QuotaLevel)>,
     /// First 8 bytes of the digest of the policy bundle that made the decision.
     pub bundle: [u8; 8],
@@ -222,17 +219,6 @@ impl From<&PolicyFactsV1> for AgentFacts {
     }
 }
 
-/// Result of a shadow bundle, which is evaluated alongside the active bundle but is not enforced.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct ShadowV1 {
-    /// SHA-256 digest of the shadow bundle's text.
-    pub digest: [u8; 32],
-    /// The verdict that the shadow bundle produced.
-    pub verdict: Verdict,
-    /// The rules that determined the verdict, in the same format as in an evaluation.
-    pub rules: Vec<[u8; 8]>,
-}
-
 impl BodyV1 {
     /// Encodes the body as plaintext, ready for encryption.
     pub fn to_bytes(&self) -> Vec<u8> {
@@ -268,7 +254,7 @@ impl BodyV1 {
                 "by": by,
                 "reason": reason,
             })),
-            Self::Decision { action, seen, shadow, detectors, redaction, price, .. } => Json::of(&DecisionBodyView {
+            Self::Decision { action, seen, detectors, redaction, price, .. } => Json::of(&DecisionBodyView {
                 request_id: &action.request_id,
                 tenant: &action.tenant,
                 agent: &action.agent,
@@ -287,11 +273,6 @@ impl BodyV1 {
                 detector: seen.read.external.as_deref(),
                 redaction: *redaction,
                 approval: &action.approval,
-                shadow: shadow.as_ref().map(|shadow| ShadowView {
-                    digest: hex::encode(shadow.digest),
-                    verdict: shadow.verdict,
-                    rules: shadow.rules.iter().map(hex::encode).collect(),
-                }),
             }),
         }
     }
@@ -359,7 +340,6 @@ struct DecisionBodyView<'a> {
     detector: Option<&'a ExternalScan>,
     redaction: Redaction,
     approval: &'a str,
-    shadow: Option<ShadowView>,
 }
 
 #[derive(Serialize)]
@@ -369,19 +349,12 @@ struct Resource<'a> {
     id: &'a str,
 }
 
-#[derive(Serialize)]
-struct ShadowView {
-    digest: String,
-    verdict: Verdict,
-    rules: Vec<String>,
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_decision_body_preserves_policy_inputs_and_the_shadow_result() {
+    fn a_decision_body_preserves_policy_inputs() {
         let action = Action {
             request_id: "r".into(),
             client_chosen: true,
@@ -418,13 +391,10 @@ mod tests {
             tainted_by: Some(4),
             grant: Some(Box::new(grant)),
         };
-        let shadow = ShadowV1 { digest: [1; 32], verdict: Verdict::Escalate, rules: vec![[2; 8]] };
         let redaction = Redaction::Minimal;
         let evaluation = EvaluationV1::default();
-        let body =
-            BodyV1::Decision { action, evaluation, seen, shadow: Some(shadow), detectors: 2, redaction, price: None };
+        let body = BodyV1::Decision { action, evaluation, seen, detectors: 2, redaction, price: None };
         assert_eq!(BodyV1::from_bytes(&body.to_bytes()), Ok(body.clone()));
-        assert_eq!(body.to_json()["shadow"]["verdict"], "escalate");
         assert_eq!(body.to_json()["redaction"], "minimal");
         let shown = serde_json::to_string(&body.to_json()).expect("JSON");
         assert!(shown.contains(r#""args":{"wei":2500000000000000000001}"#), "{shown}");

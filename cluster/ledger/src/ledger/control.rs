@@ -6,7 +6,6 @@
 //! applied are skipped. A batch that would leave a gap in the revisions has no effect, and the
 //! sender then resumes from the partition's current revision.
 
-use nethical_protocol::canary::Canary;
 use nethical_protocol::control::{ControlFact, HoldFact, TenantFact};
 use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::settings::quarantine::QuarantineFact;
@@ -48,7 +47,7 @@ impl Ledger {
                 self.quota.limits.remove(*number);
             }
             ControlFact::Policy { digest } => {
-                self.policy = Some(ActivePolicy { revision, digest: *digest, canary: None });
+                self.policy = Some(ActivePolicy { revision, digest: *digest });
             }
             ControlFact::Hold(fact) => {
                 self.note_pattern(revision, fact.has_pattern);
@@ -56,10 +55,6 @@ impl Ledger {
             }
             ControlFact::HoldLifted(id) => self.lift_cluster_hold(*id),
             ControlFact::Nothing => {}
-            ControlFact::PolicyCanary { digest, percent } => {
-                self.set_canary(revision, Some(Canary { digest: *digest, percent: *percent }));
-            }
-            ControlFact::PolicyCanaryEnded => self.set_canary(revision, None),
             ControlFact::Quarantine(fact) => self.quarantine.set(revision, fact.clone()),
             ControlFact::TenantRetention { tenant, ages } => {
                 self.put_tenant(revision, tenant);
@@ -113,12 +108,6 @@ impl Ledger {
         if has_pattern {
             self.patterns_rev = revision;
         }
-    }
-
-    /// Sets or clears the canary bundle, a policy version that applies to only a percentage of the
-    /// agents. This starts a new policy revision, so earlier evaluations become stale.
-    fn set_canary(&mut self, revision: ControlRevision, canary: Option<Canary>) {
-        self.policy = self.policy.map(|policy| ActivePolicy { revision, canary, ..policy });
     }
 
     fn place_cluster_hold(&mut self, fact: &HoldFact) {

@@ -33,7 +33,7 @@ pub fn decide_standalone(
     let agent = AgentEntry { status, risk, ..AgentEntry::default() };
     let mut ledger = Ledger::new(0);
     ledger.control_rev = POLICY_REV;
-    ledger.policy = Some(ActivePolicy { revision: POLICY_REV, digest: [0; 32], canary: None });
+    ledger.policy = Some(ActivePolicy { revision: POLICY_REV, digest: [0; 32] });
     ledger.tenants.insert(DUMMY_ID, Placement::Single);
     ledger.agents.insert(actor, agent);
     ledger.dry_run(NOW_NS, &plain_command(evaluation, kind, actor, agent.version())).ok()
@@ -59,7 +59,6 @@ pub fn plain_command(evaluation: EvaluationV1, kind: ActionKind, actor: ActorKey
         billing: Default::default(),
         costs: Vec::new(),
         policy_rev: POLICY_REV,
-        by_canary: false,
         agent_version,
         session_version: 0,
         evaluation,

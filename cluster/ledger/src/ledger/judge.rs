@@ -110,13 +110,6 @@ impl Ledger {
             sometimes!(true, "the policy changed while an action was evaluated");
             return Err(DecideRejection::Stale(Stale::Policy));
         }
-        // The policy revision determines whether an agent uses the active bundle or the canary. An
-        // evaluation that used the wrong bundle is stale too.
-        let by_canary = policy.is_canary_for(decide.actor.agent);
-        if by_canary != decide.by_canary && !accepts_stale {
-            return Err(DecideRejection::Stale(Stale::Policy));
-        }
-        sometimes!(by_canary, "a canary bundle was used for a decision");
         if !self.tenants.contains_key(&decide.actor.tenant) {
             return Err(DecideRejection::UnknownTenant);
         }

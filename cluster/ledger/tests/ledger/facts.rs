@@ -50,10 +50,6 @@ pub fn fact(name: &str, words: &mut Words<'_>) -> Result<ControlFact, Failure> {
         "rules" => ControlFact::Quarantine(rules(words)?),
         "bundle" => ControlFact::TenantPolicy(id(words.next()?)),
         "nothing" => ControlFact::Nothing,
-        "canary" => {
-            ControlFact::PolicyCanary { digest: [words.next()?.len() as u8; 32], percent: words.next()?.parse()? }
-        }
-        "uncanary" => ControlFact::PolicyCanaryEnded,
         _ => return Err(format!("no such command: {name}").into()),
     })
 }

@@ -306,9 +306,6 @@ impl Script {
         if let Some(revision) = words.key("policy") {
             decide.policy_rev = ControlRevision(revision.parse()?);
         }
-        if let Some(bundle) = words.key("by") {
-            decide.by_canary = bundle == "canary";
-        }
         if let Some(what) = words.key("action") {
             decide.review.digest = id(what);
         }

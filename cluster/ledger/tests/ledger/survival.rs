@@ -97,11 +97,7 @@ pub fn header_of(bench: &Bench, (what, who, how, much): Draws) -> HeaderV1 {
 fn any_change(now_ns: u64, from: u64, effect: HoldEffect, who: u8, how: u8, much: u16) -> ControlFact {
     let number = LimitNumber(u32::from(who % 6));
     match how % 7 {
-        0 => match who % 3 {
-            0 => ControlFact::Policy { digest: [how; 32] },
-            1 => ControlFact::PolicyCanary { digest: [how; 32], percent: (much % 100) as u8 + 1 },
-            _ => ControlFact::PolicyCanaryEnded,
-        },
+        0 => ControlFact::Policy { digest: [how; 32] },
         1 if much.is_multiple_of(3) => any_retention(from, who, much),
         1 => ControlFact::LimitRemoved(number),
         2 => ControlFact::Hold(HoldFact {

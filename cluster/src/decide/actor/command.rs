@@ -14,10 +14,10 @@ use std::sync::Arc;
 use nethical_analysis::Analysis;
 use nethical_analysis::detect::external::ExternalScan;
 use nethical_analysis::detect::{DETECTORS_VERSION, Detectors};
-use nethical_audit_store::body::{AnalysisFactsV1, BodyV1, PolicyFactsV1, RequiredApproversV1, ShadowV1};
+use nethical_audit_store::body::{AnalysisFactsV1, BodyV1, PolicyFactsV1, RequiredApproversV1};
 use nethical_ledger::command::{
-    ActorKeys, ApprovalClaimV1, ApprovalInputV1, ApprovalPatternV1, BillingV1, CommandV1, CostV1, DecideV1,
-    EvaluationV1, HeaderV1, Requester, VerdictOrAllow,
+    ActorKeys, ApprovalClaimV1, ApprovalInputV1, ApprovalPatternV1, BillingV1, CommandV1, CostV1, DecideV1, HeaderV1,
+    Requester, VerdictOrAllow,
 };
 use nethical_ledger::destinations::KnownDestinations;
 use nethical_ledger::hold::region_id;
@@ -46,8 +46,6 @@ use crate::decide::actor::request::ActionRequest;
 use crate::decide::actor::seal::{BodyEncryptor, EncryptedBody};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::external::storage;
-use crate::decide::observers::canary::CanarySample;
-use crate::decide::observers::shadow_policy::{self, Pair};
 use crate::rules::tools::ToolMatcher;
 use crate::rules::view::{ControlView, Tenant};
 
@@ -76,10 +74,6 @@ pub struct Evaluated<'a> {
     analysis: Analysis<'a>,
     obligations: Vec<Arc<str>>,
     seen: PolicyFactsV1,
-    policy: ActivePolicy,
-    /// The policy bundles to evaluate in shadow mode, for comparison only: the cluster's candidate
-    /// bundle together with the tenant's own bundle.
-    candidate: Option<DecidingBundles>,
     person: Option<String>,
 }
 
@@ -87,8 +81,6 @@ pub struct Evaluated<'a> {
 pub struct BuiltCommand {
     /// The command to propose.
     pub command: CommandV1,
-    /// Samples to add to the node's statistics once the command has been applied.
-    pub counted: Observations,
     /// Human-readable explanations of why the policy's rules matched, to be returned to the caller.
     pub grounds: Vec<String>,
 }
@@ -99,20 +91,12 @@ impl Builder {
     pub fn build(&mut self, leader_state: &LeaderState, request: &ActionRequest) -> Result<BuiltCommand, Problem> {
         let action = &*request.action;
         let tenant = &*request.tenant;
-        let Evaluated { mut decide, grounds, analysis, obligations, seen, policy, candidate, person } =
+        let Evaluated { mut decide, grounds, analysis, obligations, seen, person } =
             self.evaluate(leader_state, tenant, action, request.scan.as_deref())?;
-        let evaluation = &decide.evaluation;
-        let facts = AgentFacts::from(&seen);
-        let shadow = candidate.map(|named| {
-            shadow_policy::shadow_verdict(&named, |bundle| {
-                bundle.evaluate(&input(action, &analysis, evaluation, facts, &seen.bands_for(bundle)))
-            })
-        });
-        let counted = Observations::of(&policy, decide.by_canary, evaluation, shadow.as_ref());
         let detectors = &leader_state.context().rules.view().detectors(&leader_state.context().prepared.detectors);
         let redaction = redact::policy(&leader_state.context().topology.now(), leader_state.group(), tenant);
-        let retention = Retention::of(redaction, action.kind, evaluation, &obligations);
-        let plaintext = body_plaintext(detectors, retention, action, analysis, &decide, seen, shadow);
+        let retention = Retention::of(redaction, action.kind, &decide.evaluation, &obligations);
+        let plaintext = body_plaintext(detectors, retention, action, analysis, &decide, seen);
         let person = person
             .map(|name| super::pseudonym::decode(tenant, &name).unwrap_or_else(|| self.id(tenant, "person", &name)));
         let EncryptedBody { bytes, commitment, sealing } =
@@ -120,11 +104,11 @@ impl Builder {
         decide.body_commitment = commitment;
         decide.sealing = Some(sealing);
         decide.has_asked = request.has_asked;
-        Ok(BuiltCommand { command: CommandV1 { header: HeaderV1::Decide(decide), body: bytes }, counted, grounds })
+        Ok(BuiltCommand { command: CommandV1 { header: HeaderV1::Decide(decide), body: bytes }, grounds })
     }
 
-    /// Evaluates an action against the applied state, without encrypting an audit body or
-    /// collecting statistics. `scan` is the external detector's result for the action.
+    /// Evaluates an action against the applied state, without encrypting an audit body. `scan` is
+    /// the external detector's result for the action.
     pub fn evaluate<'a>(
         &mut self,
         leader_state: &LeaderState,
@@ -148,22 +132,16 @@ impl Builder {
         let AppliedFacts { log, policy, control_rev, agent_version, agent, shown, destinations } =
             AppliedFacts::read(leader_state, &subject);
         let (policy, bundles, patterns_rev) = active_bundles(&view, policy, control_rev, &actor)?;
-        let by_canary = policy.is_canary_for(actor.agent);
-        let candidate = shadow_of(&view, &bundles);
         let capacity =
             QuotaHeadroom { leader_state, view: &view, tenant: &tenant.spec.tenant, subject: &subject, costs: &costs };
-        // During a canary rollout there are two bundles, and only one of them decides this action.
-        // Also record the remaining capacity of the limits that the other bundle refers to, so that
-        // the action can later be evaluated against both bundles.
-        let other = view.bundle_at(policy.revision, !by_canary);
-        let bands = capacity.under(bundles.each().chain(&other).chain(view.shadow()));
+        let bands = capacity.under(bundles.each());
         let marker = tenant.marker();
         let time = LocalTime::at(now_ns, tenant.time_zone());
         let mut seen = PolicyFactsV1 { time, bands, bundle: bundles.cluster.id(), ..agent };
         let wanted = leader_state.context().prepared.detectors.without(tenant.detectors_off());
         let facts = AgentFacts::from(&seen);
         let bands = seen.bands_for(&bundles.cluster);
-        let questions = Bundle::questions(bundles.each().chain(&other).chain(view.shadow()).map(Arc::as_ref));
+        let questions = Bundle::questions(bundles.each().map(Arc::as_ref));
         let session_version = shown.version;
         let session = SessionView { session: shown, destinations, marker, questions, sources: &mut self.sources };
         let mut evaluated = evaluate_in_session(&wanted, &bundles.cluster, action, facts, &bands, Some(session), scan);
@@ -208,7 +186,6 @@ impl Builder {
             reserve_ttl_s,
             billing: BillingV1 { gate: gate::of(&view, tenant, action)?, ..billing },
             policy_rev: policy.revision,
-            by_canary,
             agent_version,
             session_version,
             evaluation: evaluated.evaluation,
@@ -226,7 +203,7 @@ impl Builder {
         };
         let analysis = evaluated.analysis;
         let obligations = evaluated.obligations;
-        Ok(Evaluated { decide, grounds, analysis, obligations, seen, policy, candidate, person })
+        Ok(Evaluated { decide, grounds, analysis, obligations, seen, person })
     }
 
     /// Returns the attributes of the action that select the applicable limits and their counters.
@@ -365,30 +342,6 @@ fn region_of<'a>(leader_state: &'a LeaderState, action: &'a Action) -> &'a str {
     if action.region.is_empty() { leader_state.context().options.region() } else { &action.region }
 }
 
-/// Samples for the node's statistics, recorded after the decision has been applied. They are not
-/// part of the command.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Observations {
-    /// Verdicts of the enforced policy bundle and of the candidate bundle that runs in shadow mode.
-    pub shadow: Option<Pair>,
-    /// Verdict of the policy bundle that decided the action, if a canary rollout is in progress.
-    pub canary: Option<CanarySample>,
-}
-
-impl Observations {
-    fn of(policy: &ActivePolicy, by_canary: bool, found: &EvaluationV1, shadow: Option<&ShadowV1>) -> Self {
-        let active = policy.digest;
-        let verdict = found.verdict.0;
-        let canary = policy.canary.map(|canary| CanarySample { active, canary: canary.digest, by_canary, verdict });
-        let pair = |shadow_verdict: &ShadowV1| Pair {
-            digest: shadow_verdict.digest,
-            enforced: verdict,
-            shadow: shadow_verdict.verdict,
-        };
-        Self { shadow: shadow.map(pair), canary }
-    }
-}
-
 /// Looks up how much capacity the tenant's limits have left for an action. It resolves limit names
 /// to counters in the partition's applied state.
 struct QuotaHeadroom<'a> {
@@ -425,7 +378,6 @@ fn body_plaintext(
     analysis: Analysis<'_>,
     decide: &DecideV1,
     seen: PolicyFactsV1,
-    shadow: Option<ShadowV1>,
 ) -> Vec<u8> {
     let mut read = AnalysisFactsV1::of(&analysis);
     // Free the parsed arguments first, because they can be many times larger than the copies made
@@ -440,7 +392,7 @@ fn body_plaintext(
     let evaluation = decide.evaluation.clone();
     let price = decide.billing.price.clone();
     let seen = PolicyFactsV1 { read, ..seen };
-    BodyV1::Decision { action, evaluation, seen, shadow, detectors: DETECTORS_VERSION, redaction, price }.to_bytes()
+    BodyV1::Decision { action, evaluation, seen, detectors: DETECTORS_VERSION, redaction, price }.to_bytes()
 }
 
 /// Returns an agent's hash slot and the keyed ids of the agent and its tenant.
@@ -464,19 +416,11 @@ fn active_bundles(
 ) -> Result<(ActivePolicy, DecidingBundles, ControlRevision), Problem> {
     let missing = |detail: &str| Problem::new(Code::NotReady, detail).retry_after_ms(200);
     let in_force = in_force.ok_or_else(|| missing("this partition has no active policy yet"))?;
-    let bundle = view.bundle_at(in_force.revision, in_force.is_canary_for(actor.agent));
+    let bundle = view.bundle_at(in_force.revision);
     let cluster = bundle.ok_or_else(|| missing("this node has not received the active policy bundle yet"))?;
     let own = view.tenant_bundle_at(actor.tenant, control_rev);
     let own = own.ok_or_else(|| missing("this node has not received the tenant's active policy bundle yet"))?;
     Ok((in_force, DecidingBundles { cluster, tenant: own.parsed()? }, own.until))
-}
-
-/// Returns the bundles to evaluate in shadow mode: a copy of `deciding` in which the shadow bundle
-/// replaces the cluster's bundle. Returns `None` if there is no shadow bundle, or if it would be
-/// compared with itself. The latter happens when one bundle is both the canary and the shadow.
-fn shadow_of(view: &ControlView, deciding: &DecidingBundles) -> Option<DecidingBundles> {
-    let shadow = view.shadow().filter(|shadow| shadow.digest() != deciding.cluster.digest())?;
-    Some(DecidingBundles { cluster: shadow.clone(), tenant: deciding.tenant.clone() })
 }
 
 /// Returns the audit log index of the approval that the caller expects, if any. An approval from

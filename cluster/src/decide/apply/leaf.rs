@@ -135,7 +135,6 @@ fn decision_flags(asked: &DecideV1) -> DecisionFlags {
     let mut flags = DecisionFlags::empty();
     flags.set(DecisionFlags::PRIVILEGED, asked.evaluation.privileged);
     flags.set(DecisionFlags::AUTOMATED, asked.evaluation.automated);
-    flags.set(DecisionFlags::CANARY, asked.by_canary);
     flags.set(DecisionFlags::CRITICAL, asked.is_critical);
     flags.set(DecisionFlags::GRANTABLE, asked.review.is_grantable);
     flags

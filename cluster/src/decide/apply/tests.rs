@@ -52,7 +52,6 @@ fn decide(ledger: &Ledger, amount: u64, ttl_s: u32) -> HeaderV1 {
         reserve_ttl_s: ttl_s,
         billing: Default::default(),
         policy_rev: ControlRevision(2),
-        by_canary: false,
         agent_version: ledger.agent_version(&actor),
         session_version: 0,
         evaluation: EvaluationV1::default(),

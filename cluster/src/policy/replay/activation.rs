@@ -40,19 +40,14 @@ const AGE_NS_MAX: u64 = 24 * 3_600 * 1_000_000_000;
 const TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Replays recent decisions against a candidate bundle for `tenant`, or for the cluster if `tenant`
-/// is `None`. `percent` is the percentage of agents that the candidate would apply to.
+/// is `None`.
 ///
 /// # Errors
 /// Returns `policy-too-restrictive` if the candidate would block more than half of the recently
 /// allowed decisions.
-pub async fn check(
-    policy: &Policies,
-    tenant: Option<&str>,
-    candidate: ValidBundle,
-    percent: u8,
-) -> Result<ReplaySummary, Problem> {
+pub async fn check(policy: &Policies, tenant: Option<&str>, candidate: ValidBundle) -> Result<ReplaySummary, Problem> {
     if tenant.is_some_and(|name| policy.rules.view().tenant(name).is_none()) {
-        return Tally::default().judge(percent);
+        return Tally::default().judge();
     }
     let (candidate, groups) = Page::of(policy, tenant, candidate).await?;
     let clock = policy.reader.env.clock.clone();
@@ -73,7 +68,7 @@ pub async fn check(
             sampler.tally.partitions_unread -= 1;
         }
     }
-    sampler.tally.judge(percent)
+    sampler.tally.judge()
 }
 
 /// Prepares a second replay for comparison, which uses the currently active bundle instead of the
@@ -233,13 +228,12 @@ impl Tally {
     }
 
     /// Returns the replay summary, or an error if the candidate would block more than half of the
-    /// decisions. The blocked fraction is scaled by `percent`, the percentage of agents that the
-    /// candidate applies to.
-    fn judge(&self, percent: u8) -> Result<ReplaySummary, Problem> {
+    /// decisions.
+    fn judge(&self) -> Result<ReplaySummary, Problem> {
         let most = self.by_rule.iter().max_by_key(|(_, count)| **count);
         let by = most.map_or_else(String::new, |(rule, count)| format!("; rule {rule} blocks {count}"));
         for ((allowed, blocked), what) in self.counts.into_iter().zip(["actions", "observations"]) {
-            if allowed >= SAMPLE_MIN && 2 * blocked * u64::from(percent.min(100)) > 100 * allowed {
+            if allowed >= SAMPLE_MIN && 2 * blocked > allowed {
                 let detail = format!("the bundle would block {blocked} of {allowed} recently allowed {what}{by}");
                 return Err(Problem::new(Code::PolicyTooRestrictive, detail));
             }
@@ -277,10 +271,8 @@ mod tests {
 
     #[test]
     fn a_bundle_is_refused_if_it_blocks_more_than_half_of_a_sufficient_sample() {
-        for (allowed, blocked, percent, passes) in
-            [(9, 9, 100, true), (10, 5, 100, true), (10, 6, 100, false), (10, 10, 50, true), (10, 10, 51, false)]
-        {
-            assert_eq!(tally(allowed, blocked).judge(percent).is_ok(), passes, "{blocked} of {allowed}, {percent} %");
+        for (allowed, blocked, passes) in [(9, 9, true), (10, 5, true), (10, 6, false)] {
+            assert_eq!(tally(allowed, blocked).judge().is_ok(), passes, "{blocked} of {allowed}");
         }
     }
 
@@ -288,14 +280,14 @@ mod tests {
     fn allowed_observations_do_not_hide_that_every_action_is_blocked() {
         let mut tally = tally(12, 12);
         (0..20).for_each(|_| tally.count(true, None));
-        let problem = tally.judge(100).expect_err("every action is blocked");
+        let problem = tally.judge().expect_err("every action is blocked");
         assert_eq!(problem.detail, "the bundle would block 12 of 12 recently allowed actions; rule no blocks 12");
     }
 
     #[test]
     fn the_summary_reports_skipped_decisions_and_unread_partitions() {
         let message =
-            Tally { lacking: 3, partitions_unread: 2, ..Tally::default() }.judge(100).expect("it passes").message;
+            Tally { lacking: 3, partitions_unread: 2, ..Tally::default() }.judge().expect("it passes").message;
         assert!(
             ["not checked", "3 decisions", "2 partitions"].iter().all(|words| message.contains(words)),
             "{message}"

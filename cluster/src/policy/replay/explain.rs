@@ -85,7 +85,7 @@ fn rules(view: &ControlView, revision: &Revision, body: Option<&BodyV1>) -> Resu
     let Some(BodyV1::Decision { action, evaluation, seen, .. }) = body else {
         return Err("the audit record's content was erased, has expired or cannot currently be read".to_owned());
     };
-    let bundle = view.bundle_at(revision.policy, revision.canary);
+    let bundle = view.bundle_at(revision.policy);
     let kept = bundle.and_then(|bundle| Some((view.store().get(&bundle.digest())?.text.clone(), bundle)));
     let (text, bundle) = kept.filter(|(text, _)| !text.is_empty()).ok_or("the policy bundle is no longer stored")?;
     let own = view.tenant(&action.tenant).and_then(|tenant| view.tenant_bundle_at(tenant.id, revision.control));

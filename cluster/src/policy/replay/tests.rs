@@ -47,7 +47,7 @@ fn recorded_as(
     now_ns: u64,
 ) -> (Vec<u8>, Opened) {
     let verdict = evaluation.verdict.0 as u8;
-    let body = BodyV1::Decision { action, evaluation, seen, shadow: None, detectors: 2, redaction, price: None };
+    let body = BodyV1::Decision { action, evaluation, seen, detectors: 2, redaction, price: None };
     let body_commitment = [0; 32];
     let found = DecisionLeaf { policy_verdict: verdict, verdict, ..DecisionLeaf::default() };
     let event = LeafEvent::Decision(Box::new(found));

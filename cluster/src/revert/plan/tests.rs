@@ -98,8 +98,7 @@ impl Control {
         let view = self.view();
         let quarantine = view.quarantine().iter().find(|set| set.tenant == name);
         let Some(tenant) = view.tenant(name) else {
-            let store = view.store();
-            return format!("{:?}", (store.active(), store.canary().map(|set| set.0), store.shadow(), quarantine));
+            return format!("{:?}", (view.store().active(), quarantine));
         };
         let limits: Vec<_> = view.limits_of(name).map(|(_, spec)| spec).collect();
         let policy = view.tenant_bundles(tenant.id).and_then(|own| own.active()).map(|(digest, _)| digest);
@@ -117,9 +116,8 @@ fn change(kind: u8, pick: u8) -> ChangeRulesV1 {
         0 | 1 => put_limit(tenant, number, u64::from(kind + pick) + 1),
         2 => ControlCommandV1::RemoveLimit { tenant: tenant.into(), id: number.to_string(), by: LimitOwner::Tenant }
             .into(),
-        3 => ChangeRulesV1::PutPolicy(text(number)),
-        4 => ControlCommandV1::CanaryBundle { digest, percent: pick + 1 }.into(),
-        5 => ControlCommandV1::ShadowPolicy { digest: Some(digest).filter(|_| pick < 6) }.into(),
+        3 | 4 => ChangeRulesV1::PutPolicy(text(number)),
+        5 => ControlCommandV1::ActivateBundle { digest }.into(),
         6 => ControlCommandV1::RollbackPolicy.into(),
         7 => ChangeRulesV1::TenantPolicy(tenant.into(), BundleChangeV1::Put(text(number))),
         8 => ChangeRulesV1::PutTenant(TenantSpec {

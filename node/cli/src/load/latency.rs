@@ -188,7 +188,6 @@ pub mod tests {
                 policy: ControlRevision(1),
                 control: ControlRevision(1),
                 bundle: String::new(),
-                canary: false,
                 tenant_bundle: None,
             },
             decided_at_ns: 1,

@@ -1,17 +1,14 @@
-//! `nethical policy put`, `activate`, `rollback`, `shadow`, `list`, `remove` and `show`: manage the
+//! `nethical policy put`, `activate`, `rollback`, `list`, `remove` and `show`: manage the
 //! policy bundles stored in a cluster. Bundles are identified by their SHA-256 digests.
 
 use std::path::PathBuf;
 
 use clap::Args;
-use itertools::Itertools;
 
 use nethical_protocol::api::{
-    ActivatePolicy, ActivateQuery, Activation, Agreement, BundleSummary, CanaryView, GetPolicy, GetStoredPolicy,
-    ListPolicies, PolicyList, PolicyQuery, PolicyView, PutPolicy, PutPolicyQuery, RemovePolicy, RollbackPolicy,
-    ShadowPolicy, ShadowRequest, StorePolicy, VerdictCounts,
+    ActivatePolicy, ActivateQuery, Activation, BundleSummary, GetPolicy, GetStoredPolicy, ListPolicies, PolicyList,
+    PolicyQuery, PolicyView, PutPolicy, RemovePolicy, RollbackPolicy, StorePolicy,
 };
-use nethical_protocol::decision::Verdict;
 
 use super::layer;
 use crate::connect::endpoint::EndpointArgs;
@@ -79,11 +76,6 @@ pub struct DigestArgs {
 pub struct ActivateArgs {
     #[command(flatten)]
     which: DigestArgs,
-    /// Enforce the policy bundle for only this percentage of agents (a canary rollout). The other
-    /// agents keep using the active bundle.
-    #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(1..=100))]
-    #[arg(conflicts_with = "tenant")]
-    canary: Option<u8>,
     /// Activate the policy bundle even if it would block most of the actions that were allowed
     /// recently, or would remove or replace the base of the active policy.
     #[arg(long)]
@@ -103,21 +95,11 @@ pub struct ShowArgs {
     scope: ScopeArgs,
 }
 
-#[derive(Debug, Args)]
-pub struct ShadowArgs {
-    /// SHA-256 digest of an uploaded policy bundle, as shown by `nethical policy list`. A unique
-    /// prefix is enough. Pass `off` to stop shadow mode.
-    #[arg(value_name = "DIGEST|off")]
-    digest: String,
-    #[command(flatten)]
-    endpoint: EndpointArgs,
-}
-
 pub async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
     let admin = args.scope.endpoint.connect()?;
     let text = super::read(&args.file)?;
     if args.activate {
-        let query = PutPolicyQuery { tenant: args.scope.tenant.clone(), force: args.force };
+        let query = ActivateQuery { tenant: args.scope.tenant.clone(), force: args.force };
         let done = admin.call(PutPolicy { query, body: text }).await?;
         return report_activation(&done, &format!("policy{}", args.scope.owner()), format);
     }
@@ -141,10 +123,9 @@ pub async fn activate(args: ActivateArgs, format: Format) -> anyhow::Result<()> 
     let scope = &args.which.scope;
     let admin = scope.endpoint.connect()?;
     let digest = full(&admin, scope.query(), &args.which.digest).await?;
-    let query = ActivateQuery { canary_percent: args.canary, tenant: scope.tenant.clone(), force: args.force };
+    let query = ActivateQuery { tenant: scope.tenant.clone(), force: args.force };
     let done = admin.call(ActivatePolicy { digest: digest.clone(), query }).await?;
-    let share = args.canary.map_or_else(String::new, |percent| format!(" for {percent} % of agents"));
-    report_activation(&done, &format!("policy {}{}{share}", short(&digest), scope.owner()), format)
+    report_activation(&done, &format!("policy {}{}", short(&digest), scope.owner()), format)
 }
 
 /// Prints the result of activating a bundle, including the replay of recent decisions that the
@@ -209,17 +190,6 @@ pub async fn remove(args: DigestArgs, format: Format) -> anyhow::Result<()> {
     report(&ack, &format!("removal of bundle {}", short(&digest)), format)
 }
 
-pub async fn shadow(args: ShadowArgs, format: Format) -> anyhow::Result<()> {
-    let admin = args.endpoint.connect()?;
-    let digest = match args.digest.as_str() {
-        "off" => None,
-        digest => Some(full(&admin, PolicyQuery::default(), digest).await?),
-    };
-    let ack = admin.call(ShadowPolicy { body: ShadowRequest { digest: digest.clone() } }).await?;
-    let what = digest.map_or_else(|| "no shadow".to_owned(), |digest| format!("shadow {}", short(&digest)));
-    report(&ack, &what, format)
-}
-
 pub async fn list(scope: ScopeArgs, format: Format) -> anyhow::Result<()> {
     let list = scope.endpoint.call(ListPolicies { query: scope.query() }).await?;
     if format == Format::Json {
@@ -230,18 +200,7 @@ pub async fn list(scope: ScopeArgs, format: Format) -> anyhow::Result<()> {
         let author = output::sanitize(author.as_deref().unwrap_or("-"));
         table.add_row(row![short(digest), state, created_at, author, since, rules, bytes]);
     }
-    output::print_table(&table, "no bundles yet; upload one with `nethical policy put FILE`")?;
-    list.agreement.as_ref().map_or(Ok(()), print_agreement)
-}
-
-fn print_agreement(found: &Agreement) -> anyhow::Result<()> {
-    let Agreement { digest, decisions, agreed, pairs } = found;
-    output::print_line(&format!(
-        "\nshadow {}: agrees with the active bundle in {agreed} of {decisions} decisions",
-        short(digest)
-    ))?;
-    let rows = pairs.iter().map(|pair| row![pair.enforced.as_str(), pair.shadow.as_str(), pair.count]);
-    output::print_rows(&["ACTIVE", "SHADOW", "DECISIONS"], rows, "no decisions since the shadow bundle was set")
+    output::print_table(&table, "no bundles yet; upload one with `nethical policy put FILE`")
 }
 
 pub async fn show(args: ShowArgs, format: Format) -> anyhow::Result<()> {
@@ -264,30 +223,8 @@ pub async fn show(args: ShowArgs, format: Format) -> anyhow::Result<()> {
             base.latest_version
         ));
     }
-    view.canary.as_ref().into_iter().for_each(print_canary);
     let text = if args.effective { &view.effective_text } else { &view.text };
     output::print_line(text.trim_end())
-}
-
-/// Prints statistics about the canary, the bundle that is active for only a percentage of agents.
-/// They go to standard error, so that standard output contains only the bundle text.
-fn print_canary(canary: &CanaryView) {
-    let CanaryView { digest, percent, since, by_active, by_canary } = canary;
-    output::remark(&format!("canary {} applies to {percent} % of agents (revision {since})", short(digest)));
-    output::remark(&format!("  active: {}", mix(by_active)));
-    output::remark(&format!("  canary: {}", mix(by_canary)));
-}
-
-/// Formats verdict counts as `1200 decisions: 98.5 % allow, 1.5 % block`.
-fn mix(counts: &VerdictCounts) -> String {
-    let VerdictCounts { decisions, allow, restrict, escalate, block, terminate } = *counts;
-    let each = Verdict::ALL.into_iter().zip([allow, restrict, escalate, block, terminate]);
-    let share = |(verdict, count): (Verdict, u64)| {
-        let permille = u128::from(count) * 1_000 / u128::from(decisions.max(1));
-        format!("{} {}", output::percent(permille as u64), verdict.as_str())
-    };
-    let shares = each.filter(|(_, count)| *count > 0).map(share).join(", ");
-    if shares.is_empty() { "no decisions yet".to_owned() } else { format!("{decisions} decisions: {shares}") }
 }
 
 /// Fetches a stored bundle by its digest or a digest prefix.
@@ -349,12 +286,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn verdict_counts_are_formatted_as_percentages() {
-        assert_eq!(mix(&VerdictCounts::default()), "no decisions yet");
-        assert_eq!(mix(&VerdictCounts::of([985, 0, 0, 15, 0])), "1000 decisions: 98.5 % allow, 1.5 % block");
-    }
-
-    #[test]
     fn a_digest_prefix_must_match_exactly_one_bundle() {
         let bundle = |digest: &str| BundleSummary {
             digest: digest.to_owned(),
@@ -366,7 +297,7 @@ mod tests {
             since: 1,
         };
         let bundles = vec![bundle("abcd11"), bundle("abcd22"), bundle("ef0011")];
-        let list = PolicyList { bundles, agreement: None };
+        let list = PolicyList { bundles };
         assert_eq!(one_of(&list, "ef00").expect("one"), "ef0011");
         assert!(one_of(&list, "abcd").expect_err("two").to_string().contains("several"));
         assert!(one_of(&list, "9999").expect_err("none").to_string().contains("policy list"));

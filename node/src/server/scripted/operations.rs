@@ -155,7 +155,6 @@ fn views() -> Vec<Box<dyn Any>> {
             text: String::new(),
             base: None,
             effective_text: String::new(),
-            canary: None,
         }),
         Box::new(Explanation { decision: decision("r"), action: None, rules: vec![], incomplete_reason: None }),
         Box::new(PartitionView {

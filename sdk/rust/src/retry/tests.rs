@@ -90,7 +90,6 @@ fn decision(request_id: &str) -> Decision {
             policy: ControlRevision(1),
             control: ControlRevision(1),
             bundle: String::new(),
-            canary: false,
             tenant_bundle: None,
         },
         decided_at_ns: 1,

@@ -389,7 +389,7 @@ fn any_decision() -> impl Strategy<Value = DecisionLeaf> {
         status: small.2,
         epoch: longs[3],
         flags: DecisionFlags::from_bits_retain(small.3)
-            | if longs[4] % 2 == 1 { DecisionFlags::CANARY } else { DecisionFlags::empty() },
+            | if longs[4] % 2 == 1 { DecisionFlags::CRITICAL } else { DecisionFlags::empty() },
         risk: small.5,
         tier: small.4,
         risk_terms,

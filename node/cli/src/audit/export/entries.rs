@@ -46,7 +46,7 @@ fn body() -> Value {
     json!({
         "request_id": "r-1", "tenant": "airline", "agent": "agent-7", "session": "s-1", "cohort": "", "region": "eu",
         "kind": "tool_call", "name": "refund", "resource": { "type": "booking", "id": "B-1" }, "args": { "amount": 5 },
-        "context": { "intent": "héllo" }, "cost": [], "detectors_version": 2, "redaction": "none", "approval": "", "shadow": null,
+        "context": { "intent": "héllo" }, "cost": [], "detectors_version": 2, "redaction": "none", "approval": "",
     })
 }
 

@@ -4,7 +4,7 @@
 use anyhow::Context;
 
 use nethical_policy::layer::Base;
-use nethical_protocol::api::{GetPolicy, PolicyQuery, PolicyView, PutPolicy, PutPolicyQuery};
+use nethical_protocol::api::{ActivateQuery, GetPolicy, PolicyQuery, PolicyView, PutPolicy};
 
 use crate::connect::http::Admin;
 use crate::output::{remark, require_acknowledged};
@@ -20,7 +20,7 @@ pub async fn prepare_cluster(admin: &Admin) -> anyhow::Result<()> {
         upgrade(admin, None, active).await;
         return Ok(());
     }
-    let query = PutPolicyQuery { tenant: None, force: true };
+    let query = ActivateQuery { tenant: None, force: true };
     let put = admin.call(PutPolicy { query, body: Base::CODING_AGENT.empty_layer() }).await;
     require_acknowledged(&put.context("activating the policy for coding agents")?.ack)?;
     remark("activated the policy for coding agents; add your own rules with `nethical policy put FILE --activate`");
@@ -40,10 +40,7 @@ pub async fn prepare_tenant(admin: &Admin, tenant: &str) {
 async fn upgrade(admin: &Admin, tenant: Option<String>, active: PolicyView) {
     let Some(base) = active.base.filter(|base| base.latest_version > base.version) else { return };
     let latest = base.latest_version;
-    if active.canary.is_some() {
-        return remark(&format!("the policy stays on the base {base}, because a canary is running"));
-    }
-    let query = PutPolicyQuery { tenant, force: false };
+    let query = ActivateQuery { tenant, force: false };
     let put = admin.call(PutPolicy { query, body: active.text }).await;
     match put.and_then(|done| require_acknowledged(&done.ack).map(|()| done.replay.message)) {
         Ok(summary) => remark(&format!("moved your policy from the base {base} to version {latest}: {summary}")),

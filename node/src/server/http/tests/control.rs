@@ -239,11 +239,8 @@ async fn every_policy_route_calls_the_service() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let kept = &*format!("/v1/policies/{}", "ab".repeat(32));
     let activate = &*format!("{kept}/activate");
-    let canary = &*format!("{activate}?canary_percent=10");
     let cases = [
         ("POST", "/v1/policy/rollback", Value::Null, "RollbackPolicy"),
-        ("PUT", "/v1/policy/shadow", json!({ "digest": "ab".repeat(32) }), "ShadowPolicy digest: Some(\"abab"),
-        ("PUT", "/v1/policy/shadow", json!({ "digest": null }), "ShadowPolicy digest: None"),
         (
             "POST",
             "/v1/policy/replay?from=5&cursor=2.7",
@@ -261,8 +258,7 @@ async fn every_policy_route_calls_the_service() {
         ("POST", "/v1/policies", json!("permit"), "StorePolicy permit"),
         ("GET", kept, Value::Null, "GetStoredPolicy abab"),
         ("DELETE", kept, Value::Null, "RemovePolicy abab"),
-        ("POST", activate, Value::Null, "ActivatePolicy canary_percent: None"),
-        ("POST", canary, Value::Null, "ActivatePolicy canary_percent: Some(10)"),
+        ("POST", activate, Value::Null, "ActivatePolicy force: false"),
     ];
     expect_calls(&rig, &cases).await;
 }
@@ -298,9 +294,8 @@ async fn malformed_control_requests_are_refused_before_the_service() {
         ("PUT", "/v1/tenants/t".into(), json!({ "placement": "moon" }), 400),
         ("DELETE", "/v1/keys/k1".into(), json!({ "dry_run": true }), 400),
         ("PUT", "/v1/tenants/t".into(), json!({ "sla": { "p96_ms": 3 } }), 400),
-        ("PUT", "/v1/policy/shadow".into(), json!({}), 400),
-        ("POST", format!("/v1/policies/{}/activate?canary_percnt=10", "ab".repeat(32)), Value::Null, 400),
-        ("POST", format!("/v1/policies/{}/activate?canary_percent=300", "ab".repeat(32)), Value::Null, 400),
+        ("POST", format!("/v1/policies/{}/activate?forse=true", "ab".repeat(32)), Value::Null, 400),
+        ("POST", format!("/v1/policies/{}/activate?force=300", "ab".repeat(32)), Value::Null, 400),
         ("POST", "/v1/holds".into(), json!({ "scope": "moon" }), 400),
         ("GET", "/v1/approvals/42".into(), Value::Null, 400),
         ("GET", "/v1/approvals?limit=many".into(), Value::Null, 400),
