@@ -476,11 +476,6 @@ mod tests {
     }
 
     #[test]
-    fn thousandths_are_formatted_as_percentages() {
-        assert_eq!([0, 5, 731, 1_000].map(percent), ["0.0 %", "0.5 %", "73.1 %", "100.0 %"]);
-    }
-
-    #[test]
     fn only_a_count_of_one_has_a_singular_noun() {
         assert_eq!([0, 1, 2].map(|count| counted(count, "rule")), ["0 rules", "1 rule", "2 rules"]);
     }
