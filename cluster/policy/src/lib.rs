@@ -480,6 +480,14 @@ impl Bundle {
         self.rules.len()
     }
 
+    /// Returns warnings about behaviour that is valid but that the author may not expect.
+    pub fn warnings(&self) -> Vec<String> {
+        const ALLOWS_ALL_MODELS: &str = "No `permit` applies to model calls, so this allowlist does not restrict \
+            models. To list the allowed models, add a `permit` with `action == Action::\"model_call\"`.";
+
+        if self.exempts_model_calls { vec![ALLOWS_ALL_MODELS.to_owned()] } else { Vec::new() }
+    }
+
     /// Returns `true` if an action of this kind is blocked unless a permit matches it.
     ///
     /// An allowlist of tools must leave the agent able to call its model and to read the tools'

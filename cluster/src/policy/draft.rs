@@ -73,6 +73,7 @@ fn evaluate_draft(
     let known = tenant.as_deref().map(|name| policy.rules.tenant(name)).transpose()?;
     let bundle = valid.compile(&policy.prepared)?;
     let rules = Some(bundle.policy_count());
+    let warnings = bundle.warnings();
     let bundles = match policy.rules.view().policy() {
         _ if known.is_none() => DecidingBundles { cluster: bundle, tenant: None },
         Some((_, cluster)) => DecidingBundles { cluster, tenant: Some(bundle) },
@@ -81,7 +82,7 @@ fn evaluate_draft(
     let zone = known.as_ref().map_or("", |known| known.time_zone());
     let time = LocalTime::at(policy.reader.env.clock.wall_ns(), zone);
     let trial = Trial { detectors: &policy.prepared.detectors, bundles, time };
-    let mut check = PolicyCheck { rules, ..Default::default() };
+    let mut check = PolicyCheck { rules, warnings, ..Default::default() };
     if trial.blocks_everything(tenant.as_deref()) {
         check.warnings.push(BLOCKS_EVERYTHING.to_owned());
     }

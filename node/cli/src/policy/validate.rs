@@ -34,6 +34,7 @@ struct Report {
     /// The base, or `None` if the bundle is invalid or has no base.
     base: Option<PolicyBase>,
     problems: Vec<PolicyError>,
+    warnings: Vec<String>,
 }
 
 /// Validates a bundle and prints all of its errors. If there are any, fails with a message that
@@ -53,15 +54,20 @@ fn report_of(path: &Path, text: &str) -> Report {
         Ok((bundle, base)) => {
             let digest = Some(hex::encode(bundle.digest()));
             let rules = Some(bundle.policy_count());
-            Report { file, valid: true, digest, rules, base, problems: Vec::new() }
+            Report { file, valid: true, digest, rules, base, problems: Vec::new(), warnings: bundle.warnings() }
         }
-        Err(problems) => Report { file, valid: false, digest: None, rules: None, base: None, problems },
+        Err(problems) => {
+            Report { file, valid: false, digest: None, rules: None, base: None, problems, warnings: Vec::new() }
+        }
     }
 }
 
 fn print(report: &Report) -> anyhow::Result<()> {
     for problem in &report.problems {
         output::print_line(&line(&report.file, problem))?;
+    }
+    for warning in &report.warnings {
+        output::remark(&format!("warning: {warning}"));
     }
     let (Some(rules), Some(digest)) = (report.rules, &report.digest) else { return Ok(()) };
     let rules = output::counted(rules, "rule");
@@ -106,6 +112,16 @@ mod tests {
         assert_eq!(lines.len(), 2, "{lines:?}");
         assert!(lines[0].starts_with("x.cedar:1:10: [a] @verdict(\"stop\")"), "{lines:?}");
         assert!(lines[1].starts_with("x.cedar:2:29: [a] ") && lines[1].contains("\n    help: "), "{lines:?}");
+    }
+
+    #[test]
+    fn an_allowlist_without_a_permit_for_models_is_valid_with_a_warning() {
+        let tools = r#"@id("tools") permit (principal, action == Action::"tool_call", resource == Tool::"find");"#;
+        let models = r#"@id("models") permit (principal, action == Action::"model_call", resource);"#;
+        for (text, warnings) in [(tools.to_owned(), 1), (format!("{tools}\n{models}"), 0)] {
+            let report = report_of(Path::new("x"), &text);
+            assert_eq!((report.valid, report.warnings.len()), (true, warnings), "{report:?}");
+        }
     }
 
     #[test]
