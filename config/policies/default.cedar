@@ -6,7 +6,8 @@
 //
 // Decisions identify each rule by its @id, and return its @reason to the caller. A forbid blocks
 // the action unless @verdict specifies another verdict. The most severe verdict among the matching
-// rules wins, and an action that matches no permit is blocked.
+// rules wins. An action that matches no permit is blocked, except for observations, and for model
+// calls under an allowlist that does not cover them (see docs/reference/policy-language.md).
 //
 // Quarantines, terminations, holds and limits are enforced separately, whatever the bundle
 // contains.
