@@ -89,6 +89,8 @@ pub struct Subject<'a> {
     pub region: KeyedId,
     /// The user for whom the agent acts, or `KeyedId::NONE` if there is none.
     pub user: KeyedId,
+    /// Whether the action is an observation, such as a tool's result, which costs no request.
+    pub is_observation: bool,
     /// Whether the action may use the part of a limit that is set aside for critical actions.
     pub is_critical: bool,
     /// Whether the action has already waited for leases of shared limits. If so, it may spend the
@@ -125,7 +127,18 @@ impl Subject<'_> {
     /// Creates a `Subject` for the agent, with no other attributes set.
     pub fn of(actor: ActorKeys) -> Self {
         let (session, cohort, tool, region, user) = Default::default();
-        Self { actor, session, cohort, tool, also: &[], region, user, is_critical: false, has_asked: false }
+        Self {
+            actor,
+            session,
+            cohort,
+            tool,
+            also: &[],
+            region,
+            user,
+            is_observation: false,
+            is_critical: false,
+            has_asked: false,
+        }
     }
 
     /// Returns the id that selects the action's counter within a limit. The limit's key consists of
@@ -172,6 +185,11 @@ impl Subject<'_> {
 
     /// Returns `true` if the action passes the filters of `limit`.
     pub fn is_subject_to(&self, limit: &Limit) -> bool {
+        // A cluster-wide limit counts requests without reading the costs, whose units are keyed by tenant.
+        if self.is_observation && limit.fact.tenant.is_none() {
+            return false;
+        }
+
         let fits = |wanted: KeyedId, given: KeyedId| wanted.is_none() || wanted == given;
         let tools = &limit.fact.tools.ids;
         let is_named = |tool: &KeyedId| *tool == self.tool || self.also.contains(tool);

@@ -332,6 +332,7 @@ pub(super) fn subject_of(decide: &DecideV1) -> Subject<'_> {
         also: &decide.also,
         region: decide.region,
         user: decide.user,
+        is_observation: decide.kind == ActionKind::Observation,
         is_critical: decide.is_critical,
         has_asked: decide.has_asked,
     }

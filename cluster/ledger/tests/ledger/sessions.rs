@@ -4,7 +4,10 @@ use nethical_ledger::agent::behaviour::{EXFILTRATION, label_bits};
 use nethical_ledger::command::{DecideV1, HeaderV1, TaintUpdateV1, VerdictOrAllow};
 use nethical_ledger::ledger::Ledger;
 use nethical_ledger::outcome::{OutcomeV1, ReasonV1, Stale};
+use nethical_protocol::action::ActionKind;
+use nethical_protocol::control::{ControlFact, LimitFact, LimitKind};
 use nethical_protocol::decision::Verdict;
+use nethical_protocol::ids::{KeyedId, LimitNumber};
 use nethical_protocol::limits::{
     APPROVALS_PENDING_PER_USER_MAX, RESERVATIONS_PER_USER_MAX, SESSION_IDLE_S, SESSIONS_BYTES_MAX,
 };
@@ -129,4 +132,16 @@ fn a_block_or_denial_under_a_business_rule_is_not_a_violation() {
 
         assert_eq!(bench.ledger.agent_view(&bench.decision("a").actor).violations, violations);
     }
+}
+
+#[test]
+fn a_cluster_wide_limit_counts_a_call_but_not_its_result() {
+    let mut bench = Bench::ready();
+    let limit = LimitFact::new(LimitNumber(1), KeyedId::NONE, KeyedId::NONE, LimitKind::Lifetime { cap: 1 });
+    bench.fact(ControlFact::Limit(limit));
+
+    let result = bench.decide(DecideV1 { kind: ActionKind::Observation, costs: Vec::new(), ..action(&bench, 0) });
+    assert_eq!((result.verdict, result.quota.len()), (Verdict::Allow, 0));
+    let call = bench.apply(HeaderV1::Decide(action(&bench, 0)));
+    assert!(matches!(call.outcome, OutcomeV1::LeaseShort(_)), "{call:?}");
 }

@@ -229,6 +229,7 @@ impl Builder {
             also: &tool.also,
             region: self.id(tenant, "region", region_of(leader_state, action)),
             user: self.id(tenant, "user", action.verified_user()),
+            is_observation: action.kind == ActionKind::Observation,
             is_critical: action.is_critical,
             has_asked: false,
         }
