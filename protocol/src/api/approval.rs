@@ -16,10 +16,10 @@ operations! {
     "administration";
 
     /// List the approvals of all partitions, ordered by id.
-    ListApprovals: GET "/v1/approvals" query: ApprovalQuery, -> ApprovalList, Read in (query.tenant);
+    ListApprovals: GET "/v1/approvals" query: ApprovalQuery, -> ApprovalList, Review in (query.tenant);
 
     /// Show an approval and the exact action under review.
-    GetApproval: GET "/v1/approvals/{decision_id}" (decision_id: DecisionId) -> ApprovalView, Read in [decision_id];
+    GetApproval: GET "/v1/approvals/{decision_id}" (decision_id: DecisionId) -> ApprovalView, Review in [decision_id];
 
     /// Approve an action.
     ///

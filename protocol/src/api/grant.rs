@@ -19,7 +19,7 @@ operations! {
     /// with the same scope is replaced, unless it was created from the same approval and is still
     /// in force. That grant is then returned unchanged, so the request is safe to repeat.
     CreateGrant: POST "/v1/approvals/{decision_id}/grant" (decision_id: DecisionId)
-        body: Json GrantRequest, -> NewGrant, Approve in [decision_id], pending if |new| new.ack.is_pending();
+        body: Json GrantRequest, -> NewGrant, Grant in [decision_id], pending if |new| new.ack.is_pending();
 
     /// List the always-allow grants that have not expired, oldest first.
     ///

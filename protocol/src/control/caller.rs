@@ -25,6 +25,8 @@ word_enum! {
         Gateway = "gateway",
         /// A person or program that reads the audit trail.
         Auditor = "auditor",
+        /// A person who only approves or denies actions.
+        Approver = "approver",
         /// A person who quarantines and releases agents, and approves or denies actions.
         Operator = "operator",
         /// An administrator who manages one tenant's limits, credentials and policy bundles.
@@ -49,10 +51,14 @@ word_enum! {
         Assert = "assert",
         /// Read the audit trail, agents, limits and holds.
         Read = "read",
+        /// List and show approvals, and log in to the console.
+        Review = "review",
         /// Place and lift holds (kill switches).
         Hold = "hold",
         /// Approve or deny actions that require approval.
         Approve = "approve",
+        /// Create always-allow grants.
+        Grant = "grant",
         /// Change limits, automatic quarantine rules, credentials and a tenant's own policy
         /// bundles.
         Manage = "manage",
@@ -66,10 +72,24 @@ pub const GRANTS: [(Role, &[Permission]); Role::ALL.len()] = [
     (Role::Public, &[]),
     (Role::Agent, &[Permission::Decide]),
     (Role::Gateway, &[Permission::Decide, Permission::Assert]),
-    (Role::Auditor, &[Permission::Read]),
-    (Role::Operator, &[Permission::Read, Permission::Hold, Permission::Approve]),
-    (Role::TenantAdmin, &[Permission::Read, Permission::Hold, Permission::Approve, Permission::Manage]),
-    (Role::ClusterAdmin, &[Permission::Read, Permission::Hold, Permission::Manage, Permission::Operate]),
+    (Role::Auditor, &[Permission::Read, Permission::Review]),
+    (Role::Approver, &[Permission::Review, Permission::Approve]),
+    (Role::Operator, &[Permission::Read, Permission::Review, Permission::Hold, Permission::Approve, Permission::Grant]),
+    (
+        Role::TenantAdmin,
+        &[
+            Permission::Read,
+            Permission::Review,
+            Permission::Hold,
+            Permission::Approve,
+            Permission::Grant,
+            Permission::Manage,
+        ],
+    ),
+    (
+        Role::ClusterAdmin,
+        &[Permission::Read, Permission::Review, Permission::Hold, Permission::Manage, Permission::Operate],
+    ),
     (Role::Join, &[]),
     (Role::Root, &Permission::ALL),
 ];

@@ -16,10 +16,10 @@ const ADMIN_TOKEN: &str = "0123456789abcdef0123456789abcdef";
 const OWN: &str = "bank";
 const POLICY: &str = "@id(\"p\") permit(principal, action, resource);\n\
     @id(\"ask\") @verdict(\"escalate\") forbid(principal, action, resource == Tool::\"wire\");\n";
-const TENANT_ROLES: [&str; 5] = ["agent", "gateway", "auditor", "operator", "tenant_admin"];
+const TENANT_ROLES: [&str; 6] = ["agent", "gateway", "auditor", "approver", "operator", "tenant_admin"];
 const CLUSTER_ROLES: [&str; 4] = ["gateway", "auditor", "operator", "cluster_admin"];
 const LEGEND: &str = "\
-# Columns: no credential; the agent, gateway, auditor, operator and tenant_admin roles in the affected tenant;
+# Columns: no credential; the agent, gateway, auditor, approver, operator and tenant_admin roles in the affected tenant;
 # the same roles in another tenant; the cluster-wide gateway, auditor, operator and cluster_admin roles.
 # + authorized   U unauthenticated   F forbidden   N reported as not found
 ";

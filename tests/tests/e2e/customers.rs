@@ -121,7 +121,7 @@ fn business_rules_and_limits_affect_only_the_customer_who_breaks_them() {
 #[test]
 fn an_approval_outlives_its_bundle_and_still_needs_another_manager() {
     let shop = Shop::new(Cluster::start_one_node());
-    let [ann, max] = ["ann", "max"].map(|name| shop.key(&format!("{name} --role operator --group managers")));
+    let [ann, max] = ["ann", "max"].map(|name| shop.key(&format!("{name} --role approver --group managers")));
     let clerk = shop.key("clerk --role operator");
     let [of_ann, of_ben] = ["Ann", "ben"].map(|user| call(user, "refund", json!({ "amount": 150 })));
     let [asked_by_ann, asked_by_ben] = [&of_ann, &of_ben].map(|action| shop.decide(action));

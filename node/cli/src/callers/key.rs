@@ -102,8 +102,8 @@ pub struct CreateArgs {
 }
 
 /// The roles that can be assigned to a credential or granted to an SSO token.
-pub(super) const ROLES: [Role; 6] =
-    [Role::Agent, Role::Gateway, Role::Auditor, Role::Operator, Role::TenantAdmin, Role::ClusterAdmin];
+pub(super) const ROLES: [Role; 7] =
+    [Role::Agent, Role::Gateway, Role::Auditor, Role::Approver, Role::Operator, Role::TenantAdmin, Role::ClusterAdmin];
 
 /// Returns the command-line spelling of a role.
 pub(super) fn role_word(role: Role) -> &'static str {

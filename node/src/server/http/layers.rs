@@ -242,7 +242,8 @@ async fn read(admitted: Admitted, request: Request) -> Handled {
     // Mark the connection as busy only now that the complete request has arrived. While the client
     // is still sending, the connection counts as idle.
     let _work = parts.extensions.get::<Link>().map(|link| link.permit.work());
-    let is_bulk_read = route.permission == Some(Permission::Read) || route.name == GetStatus::ROUTE.name;
+    let is_bulk_read =
+        matches!(route.permission, Some(Permission::Read | Permission::Review)) || route.name == GetStatus::ROUTE.name;
     let _turn = if is_bulk_read { Some(server.admission.admit_read(&api.caller).await?) } else { None };
     let body_bytes = bytes.len();
     let handled = pin!(async { routed.handle(Call::new(admitted, parts, bytes).await?).await });

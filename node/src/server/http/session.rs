@@ -54,7 +54,7 @@ endpoints! {
     ///
     /// To use the ticket, open `/login#TICKET` on any node. A request that is authenticated with a
     /// login session cookie cannot create a ticket.
-    CreateLoginTicket: POST "/v1/session/ticket" None, Read => ticket,
+    CreateLoginTicket: POST "/v1/session/ticket" None, Review => ticket,
         |description| { description.json::<LoginTicket>(200, "The ticket."); };
 
     /// Start a login at an OIDC identity provider.
@@ -107,7 +107,7 @@ async fn create(call: Call) -> Handled {
         _ => presented(&call)?,
     };
     let caller = authentication::at_login(&call.server, &credential).await?;
-    caller.check(Permission::Read)?;
+    caller.check(Permission::Review)?;
     let secret = call.api.service.start_session(&caller).await?;
     let cookie = call.server.cookies.set(SESSION, secret, &call.headers);
     Ok(Reply::json(&WhoAmI::from(&caller))?.header("set-cookie", &cookie))
