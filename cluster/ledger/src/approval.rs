@@ -50,6 +50,10 @@ pub struct Approval {
     pub user: KeyedId,
     /// Keyed id of the action's session, or [`KeyedId::NONE`].
     pub session: KeyedId,
+    /// Keyed id of the action's name.
+    pub tool: KeyedId,
+    /// Keyed id of the person who answered, or [`KeyedId::NONE`].
+    pub approver: KeyedId,
     /// Keyed digest of the exact action and of `grounds`.
     pub digest: KeyedId,
     /// Kind of the action.
@@ -206,6 +210,13 @@ impl Approvals {
             known.uses_left = reach.uses.clamp(1, APPROVAL_USES_MAX);
             known.common = reach.common;
             known.until_ns = until_ns;
+        }
+    }
+
+    /// Records who approved or denied an approval.
+    pub(crate) fn set_approver(&mut self, key: &ApprovalKey, approver: KeyedId) {
+        if let Some(known) = self.known.get_mut(key) {
+            known.approver = approver;
         }
     }
 

@@ -242,6 +242,8 @@ impl ApprovalsRequestV1 {
                 && self.only.is_none_or(|only| id.leaf_index == only)
                 && self.tenant.is_none_or(|tenant| known.agent.tenant == tenant)
                 && self.user.is_none_or(|user| known.user == user)
+                && self.tool.is_none_or(|tool| known.tool == tool)
+                && self.approver.is_none_or(|approver| known.approver == approver)
                 && self.state.is_none_or(|state| known.state == state)
         };
         let topology = approvals.topology.now();

@@ -60,6 +60,10 @@ message! {
         pub tenant: Option<KeyedId>,
         /// If set, only this user's approvals are returned.
         pub user: Option<KeyedId>,
+        /// If set, only approvals for this tool are returned.
+        pub tool: Option<KeyedId>,
+        /// If set, only approvals that this person answered are returned.
+        pub approver: Option<KeyedId>,
         /// If set, only approvals in this state are returned.
         pub state: Option<ApprovalState>,
         /// Maximum number of approvals to return.

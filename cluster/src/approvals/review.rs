@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nethical_analysis::names;
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit_store::body::{BodyV1, RequiredApproversV1};
 use nethical_ledger::approval::Approval;
@@ -37,11 +38,18 @@ const PAGE_DEFAULT: usize = 50;
 pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<ApprovalList, Problem> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, APPROVALS_PAGE_MAX);
     let tenant = approvals.rules.tenant_filter(query.tenant.as_deref())?;
-    let user = match (&query.user, &query.tenant) {
-        (None, _) => None,
-        (Some(user), Some(tenant)) => Some(approvals.rules.tenant(tenant)?.keys.keyed_id("user", user)),
-        (Some(_), None) => return Err(Problem::new(Code::MalformedRequest, "the filter `user` requires `tenant`")),
+    let keyed = |filter: &str, name: &Option<String>| match (name, &query.tenant) {
+        (None, _) => Ok(None),
+        (Some(name), Some(tenant)) => {
+            approvals.rules.tenant(tenant).map(|tenant| Some(tenant.keys.keyed_id(filter, name)))
+        }
+        (Some(_), None) => {
+            Err(Problem::new(Code::MalformedRequest, format!("the filter `{filter}` requires `tenant`")))
+        }
     };
+    let user = keyed("user", &query.user)?;
+    let tool = keyed("tool", &query.tool.as_deref().map(names::canonical))?;
+    let approver = keyed("approver", &query.approver)?;
     let state = state_of(&query)?;
     let after: Option<DecisionId> = match &query.cursor {
         None => None,
@@ -51,7 +59,8 @@ pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<App
     };
     let request = |group: GroupId| {
         let after = after.filter(|id| id.log.group == group).map_or(0, |id| id.leaf_index);
-        (group, ApprovalsRequestV1 { group, after, only: None, tenant, user, state, count: limit as u64 + 1 })
+        let count = limit as u64 + 1;
+        (group, ApprovalsRequestV1 { group, after, only: None, tenant, user, tool, approver, state, count })
     };
     let reach = approvals.replicas.reach(query.tenant.as_deref(), query.home.as_deref())?;
     let groups = reach.partitions.iter().copied();
@@ -78,7 +87,17 @@ pub async fn one(approvals: Arc<Approvals>, id: DecisionId) -> Result<ApprovalVi
     check_group(&approvals, id)?;
     let group = id.log.group;
     let only = Some(id.leaf_index);
-    let request = ApprovalsRequestV1 { group, after: 0, only, tenant: None, user: None, state: None, count: 1 };
+    let request = ApprovalsRequestV1 {
+        group,
+        after: 0,
+        only,
+        tenant: None,
+        user: None,
+        tool: None,
+        approver: None,
+        state: None,
+        count: 1,
+    };
     let found = read_leader(&approvals.replicas, group, &request, TIMEOUT).await?;
     let (_, approval) =
         found.first().filter(|(found, _)| *found == id).ok_or_else(|| leader::approval_not_found(id))?;

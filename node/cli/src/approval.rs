@@ -1,5 +1,6 @@
 //! `nethical approval`: lists, approves and denies actions that were escalated to a person.
 
+use clap::builder::ArgPredicate;
 use clap::{Args, Subcommand};
 use itertools::Itertools;
 
@@ -100,8 +101,15 @@ pub struct ListArgs {
     /// Show only the requests that were made for this user.
     #[arg(long, value_name = "ID")]
     user: Option<String>,
+    /// Show only the requests for this tool.
+    #[arg(long, value_name = "NAME")]
+    tool: Option<String>,
+    /// Show only the requests that this person approved or denied. --state then defaults to `any`.
+    #[arg(long, value_name = "NAME")]
+    approver: Option<String>,
     /// List only approval requests in this state.
-    #[arg(long, default_value = "pending", value_parser = ["pending", "approved", "denied", "expired", "used", "closed", "any"])]
+    #[arg(long, default_value = "pending", default_value_if("approver", ArgPredicate::IsPresent, "any"),
+        value_parser = ["pending", "approved", "denied", "expired", "used", "closed", "any"])]
     state: String,
     #[command(flatten)]
     page: PageArgs,
@@ -149,8 +157,15 @@ pub async fn run(command: ApprovalCommand, format: Format) -> anyhow::Result<()>
 async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     let state = Some(args.state).filter(|state| state != "any");
     let PageArgs { tenant, cursor, limit, endpoint } = args.page;
-    let query =
-        ApprovalQuery { tenant, state, user: args.user, limit: Some(limit as usize), ..ApprovalQuery::default() };
+    let query = ApprovalQuery {
+        tenant,
+        state,
+        user: args.user,
+        tool: args.tool,
+        approver: args.approver,
+        limit: Some(limit as usize),
+        ..ApprovalQuery::default()
+    };
     let ask = |home, cursor| endpoint.call(ListApprovals { query: ApprovalQuery { home, cursor, ..query.clone() } });
     let found = page_of_all(cursor, ask).await?;
     let header = ["ID", "STATE", "TENANT", "AGENT", "ACTION", "EXPIRES", "REASON"];

@@ -73,6 +73,10 @@ pub struct ApprovalQuery {
     pub home: Option<String>,
     /// Return only approvals that were requested for this verified user. It requires `tenant`.
     pub user: Option<String>,
+    /// Return only approvals for actions with this name. It requires `tenant`.
+    pub tool: Option<String>,
+    /// Return only approvals that this person approved or denied. It requires `tenant`.
+    pub approver: Option<String>,
     /// Return only approvals in this state.
     #[schema(value_type = Option<schema::ApprovalState>)]
     pub state: Option<String>,

@@ -200,3 +200,17 @@ fn unverified_users_without_a_session_do_not_share_taint() {
     let mail = |user| verdict(call(user, "send_email", json!({ "to": "eve@evil.example" })));
     assert_eq!(["ann", "ben"].map(mail), ["escalate", "allow"]);
 }
+
+#[test]
+fn an_approver_finds_and_reads_the_requests_of_customers() {
+    let shop = Shop::new(Cluster::start_one_node());
+    let max = shop.key("max --role approver --group managers");
+    let refund = shop.decide(&call("ben", "refund", json!({ "amount": 150 })));
+    let deletion = shop.decide(&call("ben", "delete_reminder", json!({ "id": 7 })));
+    assert_eq!(shop.approve(&max, &refund)["state"], "approved");
+    for (filter, expected) in [("--approver max", &refund), ("--state any --tool delete_reminder", &deletion)] {
+        let listed = shop.run(&format!("approval list --tenant shop {filter}"));
+        assert_eq!(listed["approvals"][0]["id"], expected["decision_id"], "{filter}");
+        assert!(listed["approvals"][1].is_null(), "{listed}");
+    }
+}

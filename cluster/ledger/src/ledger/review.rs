@@ -173,6 +173,8 @@ impl Ledger {
                     agent: decide.actor,
                     user: decide.user,
                     session: decide.session,
+                    tool: decide.tool,
+                    approver: KeyedId::NONE,
                     digest: decide.review.digest,
                     kind: decide.kind,
                     by_business_rule: decide.evaluation.by_business_rule,
@@ -218,6 +220,9 @@ impl Ledger {
             }
             if state == ApprovalState::Denied && !known.by_business_rule {
                 self.count_denial(&known);
+            }
+            if state != ApprovalState::Closed {
+                self.approvals.set_approver(&key, response.approver);
             }
             let Some(now) = self.approvals.transition(&key, state, leaf_index) else { return OutcomeV1::NoApproval };
             self.shorten_if_finished(key);
