@@ -62,7 +62,8 @@ pub fn scope_of(action: &Action, found: &Footprint) -> Result<GrantScope, String
 
     let workspace = workspace_of(action);
     let is_workspace = workspace.is_some();
-    Ok(GrantScope { project: workspace.unwrap_or_else(|| action.agent.clone()), is_workspace, targets })
+    let user = Some(action.verified_user().to_owned()).filter(|user| !user.is_empty());
+    Ok(GrantScope { project: workspace.unwrap_or_else(|| action.agent.clone()), is_workspace, user, targets })
 }
 
 fn target_of(finding: &Finding, action: &Action, found: &Footprint) -> Result<GrantTarget, String> {

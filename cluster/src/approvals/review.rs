@@ -224,7 +224,7 @@ pub(super) fn grantable(approvals: &Approvals, body: &BodyV1) -> Result<GrantSco
     let mut scope = scope_of(action, &seen.read.analysis(action, evaluation).found)?;
     // The recorded digests are those of the original action. If redaction has changed a part of the
     // scope, its digest differs, and the approver could not see what is granted.
-    let mut digests = target_digests(&tenant, action, &scope).into_iter();
+    let mut digests = target_digests(&tenant, action, seen.user, &scope).into_iter();
     scope.targets.retain(|_| digests.next().is_some_and(|digest| grant.targets.contains(&digest)));
     if scope.targets.len() != grant.targets.len() {
         return Err("a part of the action was redacted before it was stored".to_owned());

@@ -132,6 +132,9 @@ pub struct GrantScope {
     pub project: String,
     /// True if `project` is a directory. The grant then covers every agent that works in it.
     pub is_workspace: bool,
+    /// The only verified user that the grant covers. If absent, it covers only actions without one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
     /// The dangers and their objects.
     pub targets: Vec<GrantTarget>,
 }

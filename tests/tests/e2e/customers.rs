@@ -214,3 +214,17 @@ fn an_approver_finds_and_reads_the_requests_of_customers() {
         assert!(listed["approvals"][1].is_null(), "{listed}");
     }
 }
+
+#[test]
+fn a_grant_covers_only_the_user_of_its_approval() {
+    let shop = Shop::new(Cluster::start_one_node());
+    let delete = |user: &str, id: u64| shop.decide(&call(user, "delete_reminder", json!({ "id": id })));
+    let asked = delete("ben", 7);
+    let created = shop.run(&format!("approval approve --always {}", asked["decision_id"].as_str().expect("an id")));
+    assert_eq!(created["grant"]["scope"]["user"], "ben");
+
+    assert_eq!(delete("ben", 8)["verdict"], "allow");
+    for other in ["eve", "Ben", ""] {
+        assert_eq!(delete(other, 8)["verdict"], "escalate", "{other}");
+    }
+}

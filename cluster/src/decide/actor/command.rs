@@ -167,6 +167,7 @@ impl Builder {
             seen.requested_for = tenant.requester_id(&action.user);
             seen.grant = Some(Box::new(recorded));
         }
+        seen.user = tenant.keys.keyed_id("user", &action.user);
         let mut grounds = bundles.grounds(&evaluated.evaluation, &evaluated.analysis, action.explain);
         if !evaluated.evaluation.verdict.0.is_allowed() {
             let input = input(action, &evaluated.analysis, &evaluated.evaluation, facts, &[]);

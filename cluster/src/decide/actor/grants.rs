@@ -1,7 +1,7 @@
 //! Looks up the always-allow grants that cover an escalated action.
 //!
-//! Targets are compared by keyed digest, so a grant covers only the identical project, danger and
-//! object. It does not cover a path inside or next to a granted path.
+//! Targets are compared by keyed digest, so a grant covers only the identical project, verified user,
+//! danger and object. It does not cover a path inside or next to a granted path.
 
 use nethical_audit_store::body::GrantFactsV1;
 use nethical_ledger::command::GrantClaimV1;
@@ -13,8 +13,10 @@ use crate::decide::actor::content::action_digest;
 use crate::rules::grants::Grants;
 use crate::rules::view::Tenant;
 
-/// Returns the digest of each target in `scope`, in the same order.
-pub fn target_digests(tenant: &Tenant, action: &Action, scope: &GrantScope) -> Vec<KeyedId> {
+/// Returns the digest of each target in `scope`, in the same order. `user` is the keyed id of the
+/// action's user, whose name may be redacted in a stored action.
+pub fn target_digests(tenant: &Tenant, action: &Action, user: KeyedId, scope: &GrantScope) -> Vec<KeyedId> {
+    let user = if action.is_self_reported { KeyedId::NONE } else { user };
     let call = if scope.targets.iter().any(|target| target.is_exact_call) {
         action_digest(tenant, &Action { agent: String::new(), session: String::new(), ..action.clone() })
     } else {
@@ -23,8 +25,14 @@ pub fn target_digests(tenant: &Tenant, action: &Action, scope: &GrantScope) -> V
     let kind: &[u8] = if scope.is_workspace { b"workspace grant" } else { b"agent grant" };
     let digest = |target: &GrantTarget| {
         let call = if target.is_exact_call { call } else { KeyedId::NONE };
-        let parts =
-            [kind, scope.project.as_bytes(), target.danger.as_bytes(), target.object.as_bytes(), call.0.as_slice()];
+        let parts = [
+            kind,
+            user.0.as_slice(),
+            scope.project.as_bytes(),
+            target.danger.as_bytes(),
+            target.object.as_bytes(),
+            call.0.as_slice(),
+        ];
         tenant.keys.content_digest(&parts)
     };
     scope.targets.iter().map(digest).collect()
@@ -39,7 +47,7 @@ pub fn look_up(
     causes: Result<GrantScope, String>,
 ) -> (GrantFactsV1, Option<GrantClaimV1>) {
     let mut targets = match causes {
-        Ok(scope) => target_digests(tenant, action, &scope),
+        Ok(scope) => target_digests(tenant, action, tenant.keys.keyed_id("user", &action.user), &scope),
         Err(refusal) => return (GrantFactsV1 { refusal, ..GrantFactsV1::default() }, None),
     };
     targets.sort_unstable_by_key(|target| target.0);

@@ -75,5 +75,6 @@ pub(super) fn describe(scope: &GrantScope) -> String {
         format!("{danger} of {object}{}", if *is_exact_call { " (this exact call only)" } else { "" })
     };
     let place = if scope.is_workspace { "in" } else { "for agent" };
-    format!("{} {place} {}", scope.targets.iter().map(target).join(", "), scope.project)
+    let user = scope.user.as_ref().map_or(String::new(), |user| format!(" (user {user} only)"));
+    format!("{} {place} {}{user}", scope.targets.iter().map(target).join(", "), scope.project)
 }
