@@ -25,6 +25,7 @@ pub mod hooks;
 pub mod leader;
 pub mod messages;
 pub mod review;
+mod user_message;
 
 /// The service that lists, approves and denies approval requests.
 pub struct Approvals {

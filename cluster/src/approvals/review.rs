@@ -10,6 +10,7 @@ use std::time::Duration;
 use nethical_analysis::names;
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit_store::body::{BodyV1, RequiredApproversV1};
+use nethical_env::timeout;
 use nethical_ledger::approval::Approval;
 use nethical_ledger::outcome::ApprovalState;
 use nethical_policy::grants::scope_of;
@@ -22,7 +23,7 @@ use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId};
 use nethical_protocol::limits::{APPROVALS_PAGE_MAX, REASON_BYTES_MAX};
 
 use crate::approvals::messages::{ApprovalsRequestV1, ResolveApprovalRequestV1};
-use crate::approvals::{Approvals, leader};
+use crate::approvals::{Approvals, leader, user_message};
 use crate::audit::reader::details::{describe_sources, read_all};
 use crate::audit::reader::entry::recorded;
 use crate::audit::reader::summary;
@@ -31,6 +32,8 @@ use crate::replicas::leaders::{call_leader, call_leaders, read_leader};
 
 /// Timeout for a call to a partition's leader.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit for finding the user's message. The approval is shown without it after that.
+const USER_MESSAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Default page size.
 const PAGE_DEFAULT: usize = 50;
 
@@ -101,7 +104,10 @@ pub async fn one(approvals: Arc<Approvals>, id: DecisionId) -> Result<ApprovalVi
     let found = read_leader(&approvals.replicas, group, &request, TIMEOUT).await?;
     let (_, approval) =
         found.first().filter(|(found, _)| *found == id).ok_or_else(|| leader::approval_not_found(id))?;
-    Ok(approval_view(&approvals, id, approval).await)
+    let view = approval_view(&approvals, id, approval).await;
+    let search = Box::pin(user_message::find(&approvals.reader, id, approval));
+    let user_message = timeout(&*approvals.rules.env.clock, USER_MESSAGE_TIMEOUT, search).await.flatten();
+    Ok(ApprovalView { user_message, ..view })
 }
 
 /// Records an approver's decision. Repeating the request returns the original result.
@@ -257,6 +263,7 @@ async fn approval_view(approvals: &Arc<Approvals>, id: DecisionId, approval: &Ap
         tenant: None,
         agent: None,
         user: None,
+        user_message: None,
         action: None,
         summary: None,
         source: None,

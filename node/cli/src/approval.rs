@@ -223,6 +223,9 @@ fn show(view: &ApprovalView, format: Format) -> anyhow::Result<()> {
     if let Some(user) = &view.user {
         table.add_row(row!["user", user]);
     }
+    if let Some(message) = &view.user_message {
+        table.add_row(row!["user's message", message]);
+    }
     if let Some(source) = &view.source {
         let what = source.summary.as_ref().map_or("untrusted content", |summary| summary.text.as_str());
         table.add_row(row!["target named by", format!("{what} (audit entry {})", source.entry)]);

@@ -210,6 +210,7 @@ pub(crate) fn decision(request_id: &str) -> Decision {
 fn approval(id: DecisionId, state: &str) -> ApprovalView {
     ApprovalView {
         user: None,
+        user_message: None,
         id,
         state: state.to_owned(),
         tenant: Some("airline".into()),

@@ -118,6 +118,9 @@ pub struct ApprovalView {
     pub agent: Option<String>,
     /// The user for whom the agent acts. Absent if the action has no verified user.
     pub user: Option<String>,
+    /// The user's latest message in this session before the action, if the audit trail stores it.
+    /// Only the operation that shows a single approval returns it.
+    pub user_message: Option<String>,
     /// The exact action under review, in the same format as the body of an audit entry.
     #[schema(value_type = Option<Object>)]
     pub action: Option<crate::json::Json>,

@@ -14,6 +14,12 @@ unless { context.facts.owner == context.user.id };
 forbid (principal, action, resource == Tool::"refund") when { context.args.amount > 100 };
 "#;
 
+const KEEP_MESSAGES: &str = r#"
+@id("keep-user-messages") @verdict("restrict") @obligation("log-full")
+forbid (principal, action == Action::"observation", resource)
+when { context.args has from && context.args.from == "user" };
+"#;
+
 /// A cluster whose tenant `shop` has [`RULES`].
 struct Shop(Cluster);
 
@@ -213,6 +219,32 @@ fn an_approver_finds_and_reads_the_requests_of_customers() {
         assert_eq!(listed["approvals"][0]["id"], expected["decision_id"], "{filter}");
         assert!(listed["approvals"][1].is_null(), "{listed}");
     }
+
+    let say = |user: &str, text: &str| {
+        let mut action = result("ben", "prompt", text);
+        action["args"]["from"] = json!("user");
+        action["context"] = json!({ "user": user, "data_subject": "ben" });
+        assert_eq!(shop.decide(&action)["allowed"], true);
+    };
+    let ask = |amount: u64| shop.decide(&call("ben", "refund", json!({ "amount": amount })));
+    let message = |decision: &Value| {
+        let id = decision["decision_id"].as_str().expect("an id");
+        shop.run(&format!("approval show {id}"))["user_message"].clone()
+    };
+    shop.activate(&format!("{RULES}{KEEP_MESSAGES}"));
+    say("ben", "Hello.");
+    say("ben", "The lamp is broken.");
+    say("eve", "I share this session.");
+    shop.decide(&result("ben", "web", "A lamp."));
+    let asked = ask(200);
+    say("ben", "Thanks.");
+    assert_eq!(message(&asked), "The lamp is broken.");
+
+    shop.activate(RULES);
+    say("ben", "This is not stored.");
+    assert_eq!(message(&ask(300)), Value::Null, "an older message would mislead the approver");
+    shop.run("audit erase --tenant shop --person ben");
+    assert_eq!(message(&asked), Value::Null);
 }
 
 #[test]

@@ -234,6 +234,22 @@ pub(crate) async fn newest(reader: &Arc<AuditReader>, filter: Filter, count: usi
         .collect()
 }
 
+/// Returns up to `limit` matching records of one group whose leaf index is below `end`, newest first.
+/// Returns `None` if no replica can provide them.
+pub(crate) async fn before(
+    reader: &AuditReader,
+    group: GroupId,
+    end: u64,
+    filter: Filter,
+    limit: u32,
+) -> Option<Vec<StoredRecord>> {
+    let bytes_max = bytes_of_each(&[group]);
+    let request =
+        SearchRequestV1 { group: group.0, filter, ascending: false, from: Some(end), limit, bytes_max, words: None };
+    let found = from_any_replica(reader, &request).await?;
+    found.hits.into_iter().map(|hit| record_of_hit(group.0, hit).ok()).collect()
+}
+
 fn malformed(detail: impl Into<String>) -> Problem {
     Problem::new(Code::MalformedRequest, detail)
 }

@@ -36,10 +36,13 @@ pub fn response(response: &mut dyn Any) {
         summaries(&mut details.summary, &mut details.source);
     } else if let Some(ApprovalList { approvals, .. }) = response.downcast_mut() {
         approvals.iter_mut().for_each(|approval| self::response(approval));
-    } else if let Some(ApprovalView { action: asked, summary, source, grantable, .. }) = response.downcast_mut() {
+    } else if let Some(ApprovalView { action: asked, summary, source, grantable, user_message, .. }) =
+        response.downcast_mut()
+    {
         asked.iter_mut().for_each(action);
         summaries(summary, source);
         grantable.iter_mut().for_each(grant_scope);
+        *user_message = user_message.as_deref().map(|message| text(message, Form::Plain));
     } else if let Some(GrantList { grants, .. }) = response.downcast_mut() {
         grants.iter_mut().flat_map(|grant| &mut grant.scope).for_each(grant_scope);
     } else if let Some(NewGrant { grant, .. }) = response.downcast_mut() {
@@ -82,6 +85,15 @@ fn action(action: &mut Json) {
 mod tests {
     use super::*;
     use crate::server::scripted::entry;
+
+    #[test]
+    fn the_user_message_of_an_approval_is_masked() {
+        let json = r#"{"id": "2.1.1", "state": "pending", "reasons": [], "opened_at_ns": 1, "expires_at_ns": 2,
+            "user_message": "Write to ann@example.com"}"#;
+        let mut shown: ApprovalView = serde_json::from_str(json).expect("an approval");
+        response(&mut shown);
+        assert_eq!(shown.user_message.as_deref(), Some("Write to [EMAIL_ADDRESS]@example.com"));
+    }
 
     #[test]
     fn the_summaries_of_an_action_and_of_its_source_are_masked() {

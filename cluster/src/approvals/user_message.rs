@@ -1,0 +1,70 @@
+//! Finds the user's latest message before an escalated action, so that the approver sees the request.
+//!
+//! The message is read from its own audit record and never copied, so redaction, erasure, retention
+//! and data residency apply to it. An older message is never shown in place of an unreadable one.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use nethical_analysis::detect::redact::OMITTED;
+use nethical_audit::filter::Filter;
+use nethical_audit::leaf::LeafEvent;
+use nethical_audit_store::body::BodyV1;
+use nethical_ledger::approval::Approval;
+use nethical_protocol::action::ActionKind;
+use nethical_protocol::ids::{DecisionId, KeyedId};
+
+use crate::audit::reader::{AuditReader, open_body, query};
+
+/// Maximum number of records that are searched.
+const RECORDS_MAX: u32 = 256;
+/// Maximum age of the message at the time of the action. It keeps the search out of old segments.
+const AGE_NS_MAX: u64 = 24 * 3_600 * 1_000_000_000;
+
+/// Returns the latest allowed message with the agent, session and user of approval `id`.
+pub(super) async fn find(reader: &Arc<AuditReader>, id: DecisionId, approval: &Approval) -> Option<String> {
+    // Such an action cannot be told apart from those of other people.
+    if approval.session.is_none() && approval.user.is_none() {
+        return None;
+    }
+
+    let filter = Filter {
+        tenant: Some(approval.agent.tenant),
+        agent: Some(approval.agent.agent),
+        session: Some(approval.session).filter(|session| *session != KeyedId::NONE),
+        from_ns: Some(approval.at_ns.saturating_sub(AGE_NS_MAX)),
+        ..Filter::default()
+    };
+    let mut records = query::before(reader, id.log.group, id.leaf_index + 1, filter, RECORDS_MAX).await?;
+    // A replica that lacks the action may also lack the latest message.
+    if records.first()?.leaf.leaf_index != id.leaf_index {
+        return None;
+    }
+    records.retain(|record| {
+        let LeafEvent::Decision(decided) = &record.leaf.event else { return false };
+        let was_read = decided.action_kind == ActionKind::Observation as u8 && decided.is_allowed();
+        record.leaf.leaf_index == id.leaf_index || (was_read && decided.session == approval.session)
+    });
+
+    let mut bodies = open_body::open_all(reader, &records).await.into_iter();
+    let BodyV1::Decision { action, seen, .. } = bodies.next()?.body()? else { return None };
+    let user = (seen.user, action.is_self_reported);
+    let omitted = format!("[{OMITTED}]");
+    for opened in bodies {
+        let BodyV1::Decision { action, seen, .. } = opened.body()? else { return None };
+        if (seen.user, action.is_self_reported) != user {
+            continue;
+        }
+        let args: Value = serde_json::from_str(&action.args_json).ok()?;
+        let content = args["content"].as_str();
+        // The excerpt of a very long observation has no `from`, so it may be the latest message.
+        if args["from"].is_null() && content.is_some_and(|text| text != omitted && text.starts_with(&omitted)) {
+            return None;
+        }
+        if args["from"] == "user" {
+            return content.filter(|content| *content != omitted).map(str::to_owned);
+        }
+    }
+    None
+}
