@@ -46,6 +46,7 @@ pub async fn start(auth: &Auth, caller: &Caller) -> Result<String, Problem> {
     let encrypt = |token: &str| encrypt_secret(&token_key(&secret), 0, [0; 12], &id, token.as_bytes());
     let session = SessionV1 {
         encrypted_token: caller.token.as_ref().map(|token| encrypt(&token.text)).unwrap_or_default(),
+        outlives_token: caller.token.as_ref().is_some_and(|token| token.is_from_login),
         digest: Sha256::digest(&secret),
         credential: caller.credential.clone(),
         tenant: caller.tenant.clone().unwrap_or_default(),
@@ -139,7 +140,8 @@ fn caller_of(auth: &Auth, view: &ControlView, session: &SessionV1, secret: &str)
         crate::rules::credentials::caller_of(check_valid(auth, view.credentials().get(&session.credential))?)
     } else {
         let token = decrypt_secret(&token_key(secret), &session.id, &session.encrypted_token).ok_or_else(ended)?;
-        auth.tokens.caller(view, &*auth.env.clock, &String::from_utf8_lossy(&token))?
+        let until_ns = session.outlives_token.then(|| session.until_ns());
+        auth.tokens.verify(view, &*auth.env.clock, &String::from_utf8_lossy(&token), until_ns)?
     };
     Ok(Caller { session: Some(session.id.clone()), ..caller })
 }

@@ -137,10 +137,22 @@ impl Tokens {
     /// Returns `unauthenticated` if the token is not valid, and `not-ready` if its issuer's keys
     /// have not been fetched yet.
     pub fn caller(&self, view: &ControlView, clock: &dyn Clock, text: &str) -> Result<Caller, Problem> {
+        self.verify(view, clock, text, None)
+    }
+
+    /// Like [`Tokens::caller`], but `login_until_ns` replaces the token's validity period, which was
+    /// checked at the login. The signature and the issuer's current grants are still checked.
+    pub(super) fn verify(
+        &self,
+        view: &ControlView,
+        clock: &dyn Clock,
+        text: &str,
+        login_until_ns: Option<u64>,
+    ) -> Result<Caller, Problem> {
         if text.len() > TOKEN_BYTES_MAX {
             return Err(refused(format!("the token exceeds the maximum length of {TOKEN_BYTES_MAX} bytes")));
         }
-        let digest = Sha256::digest(text);
+        let digest = cache_key(text, login_until_ns);
         if let Some(caller) = self.remembered(view, clock, &digest) {
             return Ok(caller);
         }
@@ -155,13 +167,23 @@ impl Tokens {
         let issuer = view.issuers().of_url(&claimed.issuer).ok_or_else(none)?;
         let (key, keys) = self.key_of(issuer, &claimed, clock.now())?;
         let claims = jwt::check(text, &key, &issuer.spec).map_err(refused)?;
-        let until_ns = times(&claims, clock.wall_ns(), issuer.spec.lifetime_s_max.unwrap_or(LIFETIME_S_DEFAULT))?;
+        let until_ns = match login_until_ns {
+            Some(until_ns) => login_end(&claims, clock.wall_ns(), until_ns, issuer.spec.lifetime_s_max)?,
+            None => times(&claims, clock.wall_ns(), issuer.spec.lifetime_s_max.unwrap_or(LIFETIME_S_DEFAULT))?,
+        };
         check_bearer(&claims, &issuer.spec)?;
         let caller = mapping::caller_of(&issuer.spec, &claims).map_err(refused)?;
         if let Some(tenant) = caller.tenant.as_ref().filter(|tenant| view.tenant(tenant).is_none()) {
             return Err(refused(format!("the token is for tenant {tenant:?}, which does not exist")));
         }
-        let token = Some(Token { issuer: issuer.spec.name.clone(), until_ns, digest, text: Arc::from(text) });
+        let is_from_login = login_until_ns.is_some();
+        let token = Some(Token {
+            issuer: issuer.spec.name.clone(),
+            until_ns,
+            is_from_login,
+            digest: cache_key(text, is_from_login.then_some(until_ns)),
+            text: Arc::from(text),
+        });
         let caller = Caller { token, ..caller };
         let seen = VerifiedToken { revision: issuer.revision, keys, caller: caller.clone(), until_ns };
         self.remember(digest, seen);
@@ -179,7 +201,7 @@ impl Tokens {
         if self.remembered(view, clock, &token.digest).is_some_and(|known| known == *caller) {
             return Ok(());
         }
-        match self.caller(view, clock, &token.text)? == *caller {
+        match self.verify(view, clock, &token.text, token.is_from_login.then_some(token.until_ns))? == *caller {
             true => Ok(()),
             false => Err(refused("the token's permissions have changed; authenticate again")),
         }
@@ -293,13 +315,36 @@ impl Tokens {
     }
 }
 
+/// Returns a token's key in the cache of verified tokens.
+fn cache_key(text: &str, login_until_ns: Option<u64>) -> [u8; 32] {
+    let Some(until_ns) = login_until_ns else { return Sha256::digest(text) };
+    // UTF-8 never contains 0xff, so no bearer token matches the cache entry of a login.
+    Sha256::new().chain_update([0xff_u8]).chain_update(until_ns.to_le_bytes()).chain_update(text).finalize()
+}
+
+fn timestamp_s(claims: &Claims, name: &str) -> Option<u64> {
+    let value = claims.get(name)?;
+    value.as_u64().or_else(|| value.as_f64().filter(|seconds| *seconds >= 0.0).map(|seconds| seconds as u64))
+}
+
+/// Shortens a login to the issuer's maximum lifetime, if one is set. Without `iat`, the token's age is
+/// unknown, so such a login ends with its token.
+fn login_end(claims: &Claims, now_ns: u64, until_ns: u64, lifetime_s_max: Option<u64>) -> Result<u64, Problem> {
+    let Some(lifetime_s) = lifetime_s_max else { return Ok(until_ns) };
+    let end_ns = match timestamp_s(claims, "iat") {
+        Some(issued_s) => issued_s.saturating_add(lifetime_s).saturating_mul(SECOND_NS),
+        None => times(claims, now_ns, lifetime_s)?,
+    };
+    if now_ns >= end_ns {
+        return Err(refused("the login has expired; log in again"));
+    }
+    Ok(until_ns.min(end_ns))
+}
+
 /// Validates the `exp`, `nbf` and `iat` claims and the token's lifetime. Returns the expiry time in
 /// nanoseconds since the Unix epoch.
 fn times(claims: &Claims, now_ns: u64, lifetime_s_max: u64) -> Result<u64, Problem> {
-    let seconds = |name: &str| {
-        let value = claims.get(name)?;
-        value.as_u64().or_else(|| value.as_f64().filter(|seconds| *seconds >= 0.0).map(|seconds| seconds as u64))
-    };
+    let seconds = |name: &str| timestamp_s(claims, name);
     let until_ns = seconds("exp").map(|exp| exp.saturating_mul(SECOND_NS));
     let until_ns = until_ns.ok_or_else(|| refused("the token must have a valid expiry time in its `exp` claim"))?;
     if now_ns >= until_ns {

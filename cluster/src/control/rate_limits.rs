@@ -123,6 +123,7 @@ mod tests {
                 credential: credential.into(),
                 tenant: "bank".into(),
                 encrypted_token,
+                outlives_token: false,
                 since_ns,
             };
             let request =

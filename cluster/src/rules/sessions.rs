@@ -34,11 +34,18 @@ pub struct SessionV1 {
     /// logged in with an API key.
     #[serde(with = "nethical_protocol::binary::byte_string")]
     pub encrypted_token: Vec<u8>,
+    /// Whether the session continues after the OIDC token has expired.
+    pub outlives_token: bool,
     /// Time of the login, in nanoseconds since the Unix epoch.
     pub since_ns: u64,
 }
 
 impl SessionV1 {
+    /// Returns the expiry time in nanoseconds since the Unix epoch.
+    pub fn until_ns(&self) -> u64 {
+        self.since_ns.saturating_add(SESSION_LIFETIME_S * 1_000_000_000)
+    }
+
     /// Returns the age of the session in seconds.
     pub fn age_s(&self, now_ns: u64) -> u64 {
         now_ns.saturating_sub(self.since_ns) / 1_000_000_000
@@ -117,6 +124,7 @@ mod tests {
             credential: credential.to_owned(),
             tenant: "bank".to_owned(),
             encrypted_token: Vec::new(),
+            outlives_token: false,
             since_ns: since_s * SECOND_NS,
         }
     }

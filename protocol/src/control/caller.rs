@@ -178,7 +178,11 @@ pub struct Token {
     pub issuer: String,
     /// Expiry time in nanoseconds since the Unix epoch.
     pub until_ns: u64,
-    /// SHA-256 of the encoded token.
+    /// Whether a node obtained the token from the issuer for a console login. In that login session,
+    /// the session's expiry time replaces the token's. A token that a client presents is never
+    /// extended, because it may be stolen.
+    pub is_from_login: bool,
+    /// The token's key in the cache of verified tokens.
     pub digest: [u8; 32],
     /// The encoded token, retained so that it can be validated again. This is a secret.
     pub text: Arc<str>,

@@ -250,6 +250,38 @@ fn a_caller_stays_authenticated_until_its_token_expires_or_its_grants_change() {
 }
 
 #[test]
+fn a_login_outlasts_its_token_until_the_user_is_locked_out() {
+    let maker = Maker::new();
+    let tokens = Tokens::default();
+    let first = issuer(maker.jwks());
+    let view = view_with(std::slice::from_ref(&first));
+    let text = maker.token(&json!({ "iat": NOW_S }));
+
+    let caller = tokens.verify(&view, &at(700), &text, Some((NOW_S + 900) * SECOND_NS)).expect("a login");
+    let token = caller.token.clone().expect("its token");
+    assert_eq!(Tokens::default().check(&view, &at(899), &caller, &token), Ok(()));
+    assert!(tokens.check(&view, &at(900), &caller, &token).is_err());
+    assert_eq!(why(tokens.caller(&view, &at(700), &text)), "the token has expired");
+
+    let locked = IssuerSpec { grants: vec![grant("sub", "ann", None, "", &[])], ..first.clone() };
+    assert!(tokens.check(&view_with(&[first, locked]), &at(700), &caller, &token).is_err());
+}
+
+#[test]
+fn a_login_ends_at_the_configured_maximum_lifetime() {
+    let maker = Maker::new();
+    let tokens = Tokens::default();
+    let view = view_with(&[IssuerSpec { lifetime_s_max: Some(800), ..issuer(maker.jwks()) }]);
+    let text = maker.token(&json!({ "iat": NOW_S }));
+    let until_ns = Some((NOW_S + 900) * SECOND_NS);
+
+    let caller = tokens.verify(&view, &at(700), &text, until_ns).expect("a login");
+    let token = caller.token.clone().expect("its token");
+    assert_eq!(tokens.check(&view, &at(799), &caller, &token), Ok(()));
+    assert!(tokens.verify(&view, &at(800), &text, until_ns).is_err());
+}
+
+#[test]
 fn key_refreshes_triggered_by_unknown_keys_are_rate_limited() {
     let maker = Maker::new();
     let tokens = Tokens::default();

@@ -35,7 +35,8 @@ endpoints! {
     ///
     /// Send an API key in the `Authorization` header, and a ticket or code in the body. The
     /// response sets a cookie that is valid on every node for 12 hours, or until the user logs
-    /// out or the credential expires or is revoked. Requests that use the cookie cannot submit actions, and their
+    /// out or the credential expires or is revoked. A login with an authorization code outlasts its
+    /// ID token. Requests that use the cookie cannot submit actions, and their
     /// responses mask the personal data in actions.
     CreateSession: POST "/v1/session" OptionalJson, Open => create,
         |description| { description.body::<SessionRequest>().json::<WhoAmI>(200, "The browser is logged in."); };
@@ -101,13 +102,17 @@ fn refused(why: &str) -> Problem {
 
 async fn create(call: Call) -> Handled {
     let request: SessionRequest = if call.body.trim().is_empty() { SessionRequest::default() } else { call.json()? };
+    let is_code_flow = request.ticket.is_none() && request.code.is_some();
     let credential = match request {
         SessionRequest { ticket: Some(ticket), .. } => call.api.service.redeem_ticket(&ticket).await?,
         SessionRequest { code: Some(code), state, .. } => token_for(&call, code, state).await?,
         _ => presented(&call)?,
     };
-    let caller = authentication::at_login(&call.server, &credential).await?;
+    let mut caller = authentication::at_login(&call.server, &credential).await?;
     caller.check(Permission::Review)?;
+    if let Some(token) = &mut caller.token {
+        token.is_from_login = is_code_flow;
+    }
     let secret = call.api.service.start_session(&caller).await?;
     let cookie = call.server.cookies.set(SESSION, secret, &call.headers);
     Ok(Reply::json(&WhoAmI::from(&caller))?.header("set-cookie", &cookie))
