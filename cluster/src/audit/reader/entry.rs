@@ -151,6 +151,9 @@ fn changes_in(view: &ControlView, leaf: &LeafV1) -> Option<Json> {
             let mut shown = json!({ "revision": revision, "what": change.what });
             let texts = [("by", &change.by), ("tenant", &change.tenant), ("detail", &change.detail)];
             texts.into_iter().filter(|(_, text)| !text.is_empty()).for_each(|(name, text)| shown[name] = json!(text));
+            if let Some(credential) = view.credentials().get(&change.by) {
+                shown["by_name"] = json!(credential.name);
+            }
             shown
         }
         None if revision <= view.revision().0 => json!({ "revision": revision, "what": "no longer described" }),

@@ -367,7 +367,7 @@ pub fn meaning(entry: &EntryView) -> Vec<String> {
 pub fn changes(entry: &EntryView) -> impl Iterator<Item = (u64, String)> {
     let changes = entry.body.as_ref().and_then(|body| body["changes"].as_array());
     changes.into_iter().flatten().map(|change| {
-        let by = change["by"].as_str().map_or(String::new(), |by| format!(" by {by}"));
+        let by = change["by_name"].as_str().or(change["by"].as_str()).map_or(String::new(), |by| format!(" by {by}"));
         let detail = change["detail"].as_str().map_or(String::new(), |detail| format!(" ({detail})"));
         let revision = change["revision"].as_u64().unwrap_or_default();
         (revision, format!("revision {revision}: {}{by}{detail}", change["what"].as_str().unwrap_or_default()))

@@ -85,14 +85,16 @@ export function withoutPrefix(reason: string): string {
 /** Returns the deciding reason for a decision (empty for the verdict `allow`), or a description of any other record. */
 export function meaningOf({ decision, details = {}, body, kind }: Schemas["EntryView"]): string {
   if (decision) return decision.verdict === "allow" ? "" : (decision.reasons[0]?.detail ?? "");
-  type Change = { what: string; by?: string; detail?: string };
+  type Change = { what: string; by?: string; by_name?: string; detail?: string };
   const { approver, reason, changes = [] } = (body ?? {}) as { approver?: string; reason?: string; changes?: Change[] };
   return [
     details.text,
     kind === "approval-decided" && approver && `by ${approver}`,
     reason,
     details.count && count(details.count, "time"),
-    ...changes.map(({ what, by, detail }) => what + (by ? ` by ${by}` : "") + (detail ? ` (${detail})` : "")),
+    ...changes.map(
+      ({ what, by, by_name, detail }) => what + (by ? ` by ${by_name ?? by}` : "") + (detail ? ` (${detail})` : ""),
+    ),
   ]
     .filter(Boolean)
     .join("; ");
