@@ -168,7 +168,7 @@ impl RealNotificationSender {
         let sent = server.port(url.port().unwrap_or(port)).tls(tls).build::<Tokio1Executor>().send(message).await;
         sent.map(drop).map_err(|error| DeliveryError {
             why: match error.status() {
-                Some(code) => format!("the mail server responded with code {code}"),
+                Some(code) => smtp_failure(u16::from(code)),
                 None if error.is_response() => "the mail server sent an invalid SMTP response".to_owned(),
                 None => first_cause(&error),
             },
@@ -231,6 +231,15 @@ impl NotificationSender for RealNotificationSender {
     }
 }
 
+/// Describes an SMTP error reply. RFC 4954 defines the codes for authentication.
+fn smtp_failure(code: u16) -> String {
+    let cause = match code {
+        530 | 534 | 535 => ": authentication failed; check the user name and password in the channel's URL",
+        _ => "",
+    };
+    format!("the mail server responded with code {code}{cause}")
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -242,6 +251,12 @@ mod tests {
             Arc::new(nethical_env::RealClock::new()),
             Network::parse_list(permitted).expect("networks"),
         )
+    }
+
+    #[test]
+    fn a_wrong_mail_password_is_reported_as_failed_authentication() {
+        assert!(smtp_failure(535).contains("authentication failed"));
+        assert_eq!(smtp_failure(550), "the mail server responded with code 550");
     }
 
     fn post() -> OutboundMessage {
