@@ -37,6 +37,10 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const OWN_HEADERS: [&str; 6] =
     ["accept-encoding", "connection", "content-length", "host", "keep-alive", "transfer-encoding"];
 const SESSION_HEADER: &str = "mcp-session-id";
+/// A client refuses to log in through the guard, because the server's metadata names another address.
+const OAUTH_UNSUPPORTED: &str = "nethical guard: the MCP server requires an OAuth login, which does not work through \
+    the guard. Configure the client to send a token in the Authorization header, or use a gateway that handles OAuth \
+    and calls Nethical's Envoy endpoint (docs/how-to/connect/envoy.md).";
 
 struct Proxy {
     authorizer: Arc<Authorizer>,
@@ -85,12 +89,22 @@ async fn forward(proxy: &Proxy, request: Request<Incoming>) -> anyhow::Result<Re
     }
     let request = proxy.client.request(parts.method, proxy.upstream.clone()).headers(headers.clone());
     let answer = request.body(body).send().await.context("the MCP server did not respond")?;
+    if exchange.caller.credential.is_empty() && requires_oauth(answer.status(), answer.headers()) {
+        // With the status 401, the client would start the login instead of showing this message.
+        remark(OAUTH_UNSUPPORTED);
+        anyhow::bail!(OAUTH_UNSUPPORTED);
+    }
     if exchange.caller.session.is_empty() {
         // The response to `initialize` already belongs to the session that it creates.
         exchange.caller.session = values(answer.headers(), &[SESSION_HEADER]);
     }
     let sender = Sender { client: proxy.client.clone(), upstream: proxy.upstream.clone(), headers };
     relay(answer, exchange, sender).await
+}
+
+/// Returns `true` if a response asks for an OAuth login (RFC 9728, section 5.1).
+fn requires_oauth(status: StatusCode, headers: &HeaderMap) -> bool {
+    status == StatusCode::UNAUTHORIZED && values(headers, &["www-authenticate"]).contains("resource_metadata")
 }
 
 /// Checks the server's response and returns the version that the client may see. No body is
@@ -286,6 +300,15 @@ fn one_line(json: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_challenge_with_resource_metadata_is_an_oauth_login() {
+        let mut headers = HeaderMap::new();
+        headers.append("www-authenticate", HeaderValue::from_static("Bearer"));
+        assert!(!requires_oauth(StatusCode::UNAUTHORIZED, &headers));
+        headers.append("www-authenticate", HeaderValue::from_static(r#"Bearer resource_metadata="https://a.example""#));
+        assert!(requires_oauth(StatusCode::UNAUTHORIZED, &headers));
+    }
 
     #[test]
     fn events_are_parsed_with_any_line_ending_and_chunk_boundary() {
