@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use nethical_client::{Action, ActionKind, Code, ItemAnswer, Verdict};
 use nethical_protocol::decision::{ApprovalRef, Transform};
 
-use super::authorizer::Authorizer;
+use super::authorizer::{Authorizer, McpCaller};
 use super::exchange::{Exchange, Step};
 use super::*;
 use crate::connect::sender::Decider;
@@ -118,6 +118,18 @@ fn the_key_in_the_profile_is_sent_only_to_the_endpoints_in_the_profile() {
 
         assert_eq!((args.endpoint.join(",").as_str(), args.token.is_some()), (used, has_key), "{endpoints}");
     }
+}
+
+#[test]
+fn a_refreshed_token_keeps_its_session_only_within_an_mcp_session() {
+    let (authorizer, _cluster) = guard();
+    let session = |session: &str, credential: &str| {
+        let caller = McpCaller { session: session.to_owned(), credential: credential.to_owned() };
+        authorizer.in_session_of(&caller, authorizer.tool("search", "{}")).session
+    };
+    assert_eq!(session("one", "old"), session("one", "new"));
+    assert_ne!(session("one", "old"), session("two", "old"));
+    assert_ne!(session("", "old"), session("", "new"));
 }
 
 #[test]
