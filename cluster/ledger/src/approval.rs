@@ -77,6 +77,8 @@ pub struct Approval {
     /// Leaf index of the record in which the approval was used up, expired or was closed, or 0 if
     /// none of these has happened.
     pub end_leaf: u64,
+    /// Keyed id of the user, verified or not, for the audit record.
+    pub named_user: KeyedId,
 }
 
 impl Approval {

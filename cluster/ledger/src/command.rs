@@ -227,6 +227,8 @@ pub struct ChargeV1 {
     pub region: KeyedId,
     /// Keyed id of the user, or [`KeyedId::NONE`].
     pub user: KeyedId,
+    /// Keyed id of the user, verified or not, for the audit record.
+    pub named_user: KeyedId,
     /// The kind of action under which statistics count the amounts.
     pub kind: ActionKind,
     /// The amount for each unit, with at most `COSTS_PER_ACTION_MAX` distinct units. A negative
@@ -272,6 +274,8 @@ pub struct BudgetGateV1 {
 pub struct RepeatedDenialsV1 {
     /// The agent that repeated the request.
     pub actor: ActorKeys,
+    /// Keyed id of the user, verified or not, for the audit record.
+    pub named_user: KeyedId,
     /// Leaf index of the original denial.
     pub decision: u64,
     /// Number of repeats.

@@ -281,6 +281,8 @@ pub struct ApprovalResolvedV1 {
     pub tenant: KeyedId,
     /// Keyed id of the agent.
     pub agent: KeyedId,
+    /// Keyed id of the user, verified or not, for the audit record.
+    pub named_user: KeyedId,
     /// Keyed digest of the action.
     pub digest: KeyedId,
     /// Keyed id of the approver, or [`KeyedId::NONE`] if the approval expired or was closed.
@@ -327,6 +329,8 @@ pub struct SettledV1 {
     pub tenant: KeyedId,
     /// Keyed id of the agent.
     pub agent: KeyedId,
+    /// Keyed id of the user, verified or not, for the audit record.
+    pub named_user: KeyedId,
     /// MAC of the settlement's content.
     pub content: [u8; 8],
     /// One `(unit, reserved, used)` tuple for each unit of measure, sorted by unit.

@@ -265,8 +265,9 @@ mod tests {
     fn a_late_answer_and_a_conflicting_answer_get_different_errors() {
         let log = LogId { group: GroupId(2), era: 1 };
         let leaf = |state: ApprovalState| {
-            let (tenant, agent, digest, approver) = Default::default();
-            let decided = ApprovalLeaf { slot: 0, tenant, agent, decision: 3, state: state as u8, digest, approver };
+            let (tenant, agent, digest, approver, user) = Default::default();
+            let decided =
+                ApprovalLeaf { slot: 0, tenant, agent, decision: 3, state: state as u8, digest, approver, user };
             LeafV1 { event: LeafEvent::ApprovalDecided(decided), ..crate::decide::apply::leaf::era_opened(log) }
         };
         assert_eq!(review_conflict(&leaf(ApprovalState::Expired), "").code, Code::ApprovalExpired);

@@ -254,6 +254,7 @@ impl ChargeRequestV1 {
             patterns_rev: view.revision(),
             region: keys.keyed_id("region", region),
             user: keys.keyed_id("user", &call.user),
+            named_user: keys.keyed_id("user", &call.user),
             kind: call.kind,
             amounts: amounts.iter().map(|(unit, amount)| (keys.keyed_id("unit", unit), *amount)).collect(),
             is_adjustment: correction.is_some(),

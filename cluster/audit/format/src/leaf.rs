@@ -95,6 +95,28 @@ impl LeafEvent {
             Self::Control { .. } | Self::EraOpened { .. } | Self::SubjectsErased(_) => None,
         }
     }
+
+    /// Returns the user of a decision or a charge, or of the decision that the event follows up.
+    /// Returns [`KeyedId::NONE`] if there is none.
+    pub fn user(&self) -> KeyedId {
+        match self {
+            Self::Decision(found) => found.user,
+            Self::ReservationEnded(ended) => ended.user,
+            Self::ApprovalDecided(decided) => decided.user,
+            Self::DenialsRepeated(repeats) => repeats.user,
+            Self::Charge(charge) => charge.user,
+            _ => KeyedId::NONE,
+        }
+    }
+
+    /// Returns `true` if the event charges an estimated amount.
+    pub fn is_estimated(&self) -> bool {
+        match self {
+            Self::ReservationEnded(ended) => ended.estimated == 1,
+            Self::Charge(charge) => charge.source == ChargeLeaf::ESTIMATE,
+            _ => false,
+        }
+    }
 }
 
 /// The record of a decision: the request, agent, action, findings and verdict.
@@ -171,11 +193,28 @@ pub struct DecisionLeaf {
     /// [`codec::FLAG_ENTROPY`] is set. Older leaves have neither the flag nor the byte, so their
     /// encoding is unchanged.
     pub entropy: Option<u8>,
+    /// Keyed id of the user, verified or not, or [`KeyedId::NONE`]. It is encoded only if present
+    /// ([`codec::FLAG_USER`]).
+    pub user: KeyedId,
+    /// The stricter result that observe mode did not enforce. It is encoded only if present
+    /// ([`codec::FLAG_OBSERVED`]).
+    pub observed: Option<ObservedLeaf>,
+}
+
+/// The result that a decision would have had without observe mode.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ObservedLeaf {
+    /// The verdict, as an index into `Verdict::ALL`.
+    pub verdict: u8,
+    /// The rules that would have determined the policy's verdict, as in [`DecisionLeaf::rules`].
+    pub rules: Vec<[u8; 8]>,
+    /// The reasons for `verdict`, as in [`DecisionLeaf::reasons`].
+    pub reasons: Vec<(u8, u64)>,
 }
 
 bitflags! {
-    /// The flags of a [`DecisionLeaf`]. Bit 5 is not defined here, because the encoding uses it for
-    /// [`codec::FLAG_ENTROPY`].
+    /// The flags of a [`DecisionLeaf`]. Bits 3, 5 and 7 are not defined here, because the encoding
+    /// uses them to mark the optional fields.
     #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
     pub struct DecisionFlags: u8 {
         /// The action was privileged: it runs code, acts on the system or updates a model.
@@ -330,6 +369,8 @@ pub struct RepeatedDenialsLeaf {
     /// Number of repetitions since the last time that they were recorded. The true number may be
     /// higher.
     pub count: u64,
+    /// Keyed id of the decision's user, or [`KeyedId::NONE`].
+    pub user: KeyedId,
 }
 
 /// The record of a notice, which reports that an approval is about to expire, that a budget is
@@ -396,6 +437,8 @@ pub struct ChargeLeaf {
     pub amounts: Vec<(KeyedId, i64)>,
     /// The matching budgets, each with the charge's effect as an index into `ChargeEffect::ALL`.
     pub quota: Vec<(QuotaLeaf, u8)>,
+    /// Keyed id of the user, or [`KeyedId::NONE`].
+    pub user: KeyedId,
 }
 
 impl ChargeLeaf {
@@ -452,6 +495,8 @@ pub struct ReservationLeaf {
     /// uncharged if the action used more than it reserved and the limit's `overrun` setting waives
     /// the excess.
     pub quota: Vec<(QuotaLeaf, u64)>,
+    /// Keyed id of the decision's user, or [`KeyedId::NONE`].
+    pub user: KeyedId,
 }
 
 impl ReservationLeaf {
@@ -496,4 +541,6 @@ pub struct ApprovalLeaf {
     pub digest: KeyedId,
     /// Keyed id of the approver, or [`KeyedId::NONE`] if the approval expired.
     pub approver: KeyedId,
+    /// Keyed id of the decision's user, or [`KeyedId::NONE`].
+    pub user: KeyedId,
 }

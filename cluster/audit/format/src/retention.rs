@@ -38,9 +38,9 @@ pub fn class_of(event: &LeafEvent) -> Option<RetentionClass> {
 
 /// Returns `true` if the action was allowed without conditions, had low or normal risk, and
 /// violated no limit. Limits in shadow or soft mode never deny an action, but violating one still
-/// makes this function return `false`.
+/// makes this function return `false`. So does a verdict that observe mode did not enforce.
 fn is_routine(found: &DecisionLeaf) -> bool {
-    let is_quiet = found.verdict == Verdict::Allow as u8 && found.tier < TIER_HIGH;
+    let is_quiet = found.verdict == Verdict::Allow as u8 && found.tier < TIER_HIGH && found.observed.is_none();
     let is_within = found.quota.iter().all(|quota| quota.flags & VIOLATED == 0);
     let names_limit = |(kind, _): &(u8, u64)| [reason::QUOTA_EXCEEDED, reason::COST_ABOVE_CAP].contains(kind);
     is_quiet && is_within && !found.reasons.iter().any(names_limit)
@@ -49,7 +49,7 @@ fn is_routine(found: &DecisionLeaf) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::leaf::{ErasedLeaf, QuotaLeaf};
+    use crate::leaf::{ErasedLeaf, ObservedLeaf, QuotaLeaf};
 
     fn class(change: impl FnOnce(&mut DecisionLeaf)) -> RetentionClass {
         let mut found = DecisionLeaf::default();
@@ -66,6 +66,8 @@ mod tests {
         assert_eq!(class(|found| found.tier = TIER_HIGH), RetentionClass::Notable);
         assert_eq!(class(|found| found.quota = vec![quota(0), quota(0b011)]), RetentionClass::Notable, "in the shadow");
         assert_eq!(class(|found| found.reasons = vec![(reason::QUOTA_EXCEEDED, 1)]), RetentionClass::Notable);
+        let observed = ObservedLeaf { verdict: 3, ..ObservedLeaf::default() };
+        assert_eq!(class(|found| found.observed = Some(observed)), RetentionClass::Notable);
         for verdict in &Verdict::ALL[1..] {
             assert_eq!(class(|found| found.verdict = *verdict as u8), RetentionClass::Notable, "{}", verdict.as_str());
         }

@@ -61,11 +61,14 @@ impl Ledger {
         let costs = decide.costs.iter().filter(|cost| cost.is_reserved).copied().collect();
         let agent = decide.actor;
         let requester = decide.requester().id;
+        let named_user = decide.named_user;
         let at_ns = self.now_ns;
         let billing = decide.billing.clone();
         self.arm(until_ns, Timer::Reservation(key));
-        self.reservations
-            .insert(key, Reservation { agent, requester, at_ns, until_ns, costs, holds, billing, is_overdue: false });
+        self.reservations.insert(
+            key,
+            Reservation { agent, requester, named_user, at_ns, until_ns, costs, holds, billing, is_overdue: false },
+        );
     }
 
     pub(super) fn settle_reservation(&mut self, settle: &SettleV1) -> OutcomeV1 {
@@ -134,6 +137,7 @@ impl Ledger {
             slot: key.slot,
             tenant: ended.agent.tenant,
             agent: ended.agent.agent,
+            named_user: ended.named_user,
             content: settle.content,
             costs,
             basis: settle.basis,

@@ -186,6 +186,7 @@ impl Ledger {
                     common: ApprovalPatternV1::default(),
                     word_leaf: 0,
                     end_leaf: 0,
+                    named_user: decide.named_user,
                 };
                 self.arm(until_ns, Timer::Approval(key));
                 self.approvals.insert(key, opened);
@@ -298,6 +299,7 @@ fn reviewed(key: &ApprovalKey, now: &Approval, approver: KeyedId) -> ApprovalRes
         slot: key.slot,
         tenant: now.agent.tenant,
         agent: now.agent.agent,
+        named_user: now.named_user,
         digest: now.digest,
         approver,
     }

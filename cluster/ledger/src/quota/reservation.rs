@@ -55,6 +55,8 @@ pub struct Reservation {
     pub agent: AgentKey,
     /// The user or session that the reservation counts against ([`Requester::id`]).
     pub requester: KeyedId,
+    /// Keyed id of the user, verified or not, for the audit record.
+    pub named_user: KeyedId,
     /// Log time of the decision, in nanoseconds.
     pub at_ns: u64,
     /// Log time at which the reservation expires, in nanoseconds (exclusive).

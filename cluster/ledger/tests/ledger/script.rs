@@ -376,6 +376,7 @@ impl Script {
             patterns_rev: control_rev,
             region: KeyedId::NONE,
             user: id(words.key("user").unwrap_or("")),
+            named_user: KeyedId::NONE,
             kind: nethical_protocol::action::ActionKind::ModelCall,
             amounts,
             is_adjustment: name != "report",

@@ -19,7 +19,7 @@ use nethical_ledger::command::{ActorKeys, HeaderV1, RepeatedDenialsV1, RequestKe
 use nethical_ledger::ledger::Ledger;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::DecisionId;
+use nethical_protocol::ids::{DecisionId, KeyedId};
 use nethical_protocol::limits::{CACHED_DENIALS_MAX, DENIALS_BEFORE_CACHING};
 use nethical_protocol::sometimes;
 
@@ -124,24 +124,22 @@ pub fn problem(of: DecisionId, wait: Duration) -> Problem {
 
 /// Number of cache hits per denial on one leader since the counts were last written to the log.
 #[derive(Debug, Default)]
-pub struct RepeatCounts(Mutex<BTreeMap<u64, (ActorKeys, u64)>>);
+pub struct RepeatCounts(Mutex<BTreeMap<u64, RepeatedDenialsV1>>);
 
 impl RepeatCounts {
     /// Counts one cache hit. At most `CACHED_DENIALS_MAX` denials are counted at a time. Beyond
     /// that, the cache still answers repeated actions, but their hits are not counted.
-    pub fn count(&self, actor: ActorKeys, of: DecisionId) {
+    pub fn count(&self, actor: ActorKeys, named_user: KeyedId, of: DecisionId) {
         let mut counts = self.0.lock();
         if counts.len() < CACHED_DENIALS_MAX || counts.contains_key(&of.leaf_index) {
-            counts.entry(of.leaf_index).or_insert((actor, 0)).1 += 1;
+            let first = RepeatedDenialsV1 { actor, named_user, decision: of.leaf_index, count: 0 };
+            counts.entry(of.leaf_index).or_insert(first).count += 1;
         }
     }
 
     /// Resets the counts, and returns them as commands to be written to the log.
     pub fn take(&self) -> Vec<HeaderV1> {
         let counts = std::mem::take(&mut *self.0.lock());
-        let repeats = counts.into_iter();
-        repeats
-            .map(|(decision, (actor, count))| HeaderV1::NoteRepeats(RepeatedDenialsV1 { actor, decision, count }))
-            .collect()
+        counts.into_values().map(HeaderV1::NoteRepeats).collect()
     }
 }

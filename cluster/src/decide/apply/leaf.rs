@@ -128,6 +128,8 @@ pub fn decision(asked: &DecideV1, decided: &DecidedV1) -> DecisionLeaf {
         costs: asked.costs.iter().map(|cost| (cost.unit, cost.amount)).collect(),
         quota: decided.quota.iter().map(quota).collect(),
         entropy: evaluation.facts.entropy,
+        user: asked.named_user,
+        observed: None,
     }
 }
 
@@ -195,6 +197,7 @@ fn ended(from: &SettledV1) -> LeafEvent {
         slot: from.slot.0,
         tenant: from.tenant,
         agent: from.agent,
+        user: from.named_user,
         decision: from.decision,
         end: from.end as u8,
         content: from.content,
@@ -219,6 +222,7 @@ fn charged(charge: &ChargeV1, limits: &[ChargedLimitV1]) -> LeafEvent {
         slot: charge.actor.slot.0,
         tenant: charge.actor.tenant,
         agent: charge.actor.agent,
+        user: charge.named_user,
         session: charge.session,
         cohort: charge.cohort,
         tool: charge.tool,
@@ -232,8 +236,8 @@ fn charged(charge: &ChargeV1, limits: &[ChargedLimitV1]) -> LeafEvent {
 }
 
 fn repeated(repeats: &RepeatedDenialsV1) -> LeafEvent {
-    let RepeatedDenialsV1 { actor: ActorKeys { slot, tenant, agent }, decision, count } = *repeats;
-    LeafEvent::DenialsRepeated(RepeatedDenialsLeaf { slot: slot.0, tenant, agent, decision, count })
+    let RepeatedDenialsV1 { actor: ActorKeys { slot, tenant, agent }, named_user: user, decision, count } = *repeats;
+    LeafEvent::DenialsRepeated(RepeatedDenialsLeaf { slot: slot.0, tenant, agent, decision, count, user })
 }
 
 fn noticed(notice: &NoticeV1) -> LeafEvent {
@@ -272,6 +276,7 @@ fn reviewed(from: &ApprovalResolvedV1) -> LeafEvent {
         slot: from.slot.0,
         tenant: from.tenant,
         agent: from.agent,
+        user: from.named_user,
         decision: from.decision,
         state: from.state as u8,
         digest: from.digest,

@@ -60,6 +60,9 @@ pub(super) async fn prepare(
     let call = &request.call;
     if let Some(id) = correction.decision {
         let (at_ns, decided) = corrected_decision(quota, replica, id, charge).await?;
+        if !decided.user.is_none() {
+            charge.named_user = decided.user;
+        }
         let control_rev = ControlRevision(decided.control_rev);
         charge.region = decided.region;
         charge.corrects = Some(CorrectedV1 { leaf_index: id.leaf_index, at_ns, control_rev });

@@ -6,11 +6,12 @@
 //! accept every leaf that the state machine can build. If a decision does not fit, its list of
 //! limits is truncated; see [`QUOTA_MAX`].
 
+use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{COSTS_PER_ACTION_MAX, LEAF_BYTES_MAX, LIMITS_MATCHING_MAX, REASONS_MAX};
 
 use super::{
     ApprovalLeaf, ChargeLeaf, DecisionFlags, DecisionLeaf, ErasedLeaf, HoldLeaf, LeafEvent, LeafV1, NoticeLeaf,
-    QuotaLeaf, RepeatedDenialsLeaf, ReservationLeaf,
+    ObservedLeaf, QuotaLeaf, RepeatedDenialsLeaf, ReservationLeaf,
 };
 use crate::field::{Field, layout, put};
 use crate::reader::Reader;
@@ -52,10 +53,14 @@ pub const QUOTA_MAX: usize = LIMITS_MATCHING_MAX;
 /// Maximum number of agents and persons whose erasure one leaf can record.
 pub const ERASED_MAX: usize = 16;
 /// Number of limits that are guaranteed to fit into any leaf.
-pub const QUOTA_FIT_MIN: usize = 12;
+pub const QUOTA_FIT_MIN: usize = 6;
 /// The bit in the encoded flags that indicates that an entropy byte follows the lists. In a decoded
 /// leaf this bit is cleared, and [`DecisionLeaf::entropy`] is set instead.
 pub const FLAG_ENTROPY: u8 = 0b10_0000;
+/// Like [`FLAG_ENTROPY`], for [`DecisionLeaf::user`].
+pub const FLAG_USER: u8 = 0b1000_0000;
+/// Like [`FLAG_ENTROPY`], for [`DecisionLeaf::observed`].
+pub const FLAG_OBSERVED: u8 = 0b1000;
 
 /// Length in bytes of the header that precedes the event.
 const HEAD_BYTES: usize = 66;
@@ -69,12 +74,18 @@ const REASON_BYTES: usize = 9;
 const COST_BYTES: usize = 24;
 const QUOTA_BYTES: usize = 29;
 const ENTROPY_BYTES: usize = 1;
+const USER_BYTES: usize = 16;
 /// Total length in bytes of the fixed-size fields of a `ChargeLeaf`.
-const CHARGE_BYTES: usize = 108;
+const CHARGE_BYTES: usize = 124;
 /// Total length in bytes of the fixed-size fields of a `ReservationLeaf`.
-const END_BYTES: usize = 53;
+const END_BYTES: usize = 69;
 const END_COST_BYTES: usize = 32;
 const END_QUOTA_BYTES: usize = QUOTA_BYTES + 8;
+
+/// Returns the length of an `ObservedLeaf`: its verdict, two counts and the items of its lists.
+const fn observed_bytes(rules: usize, reasons: usize) -> usize {
+    3 + rules * RULE_BYTES + reasons * REASON_BYTES
+}
 
 const _: () = {
     let fullest = HEAD_BYTES
@@ -84,7 +95,9 @@ const _: () = {
         + DETECTIONS_MAX * DETECTION_BYTES
         + REASONS_MAX * REASON_BYTES
         + COSTS_MAX * COST_BYTES
-        + ENTROPY_BYTES;
+        + ENTROPY_BYTES
+        + USER_BYTES
+        + observed_bytes(RULES_MAX, REASONS_MAX);
     assert!(fullest + QUOTA_FIT_MIN * QUOTA_BYTES <= LEAF_BYTES_MAX);
     assert!(fullest + (QUOTA_FIT_MIN + 1) * QUOTA_BYTES > LEAF_BYTES_MAX);
     assert!(QUOTA_FIT_MIN <= QUOTA_MAX && QUOTA_MAX <= u8::MAX as usize);
@@ -93,14 +106,17 @@ const _: () = {
     assert!(fullest_end <= LEAF_BYTES_MAX);
 };
 
+layout!(ObservedLeaf: verdict, rules, reasons);
 layout!(QuotaLeaf: limit, cap, remaining, reset_ns, flags);
 layout!(HoldLeaf: request, slot, tenant, agent, effect, ttl_ns, status, epoch, missing, approver);
-layout!(ReservationLeaf: slot, tenant, agent, decision, end, content, source, estimated, costs, quota);
-layout!(ApprovalLeaf: slot, tenant, agent, decision, state, digest, approver);
-layout!(RepeatedDenialsLeaf: slot, tenant, agent, decision, count);
+layout!(ReservationLeaf: slot, tenant, agent, decision, end, content, source, estimated, costs, quota, user);
+layout!(ApprovalLeaf: slot, tenant, agent, decision, state, digest, approver, user);
+layout!(RepeatedDenialsLeaf: slot, tenant, agent, decision, count, user);
 layout!(NoticeLeaf: slot, tenant, agent, decision, partition, kind, number, amount, bound);
 layout!(ErasedLeaf: tenant, subject, below);
-layout!(ChargeLeaf: slot, tenant, agent, session, cohort, tool, region, action_kind, source, decision, amounts, quota);
+layout!(
+    ChargeLeaf: slot, tenant, agent, session, cohort, tool, region, action_kind, source, decision, amounts, quota, user
+);
 
 /// An error from decoding a leaf.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -239,7 +255,9 @@ fn quota_fitting(decision: &DecisionLeaf) -> usize {
         + decision.detections.len() * DETECTION_BYTES
         + decision.reasons.len() * REASON_BYTES
         + decision.costs.len() * COST_BYTES
-        + decision.entropy.map_or(0, |_| ENTROPY_BYTES);
+        + decision.entropy.map_or(0, |_| ENTROPY_BYTES)
+        + usize::from(!decision.user.is_none()) * USER_BYTES
+        + decision.observed.as_ref().map_or(0, |observed| observed_bytes(observed.rules.len(), observed.reasons.len()));
     decision.quota.len().min((LEAF_BYTES_MAX - other) / QUOTA_BYTES)
 }
 
@@ -247,6 +265,8 @@ fn put_decision(out: &mut Vec<u8>, leaf: &DecisionLeaf) {
     let fitting = quota_fitting(leaf);
     let flags = if fitting < leaf.quota.len() { leaf.flags | DecisionFlags::QUOTA_CUT } else { leaf.flags };
     let flags = if leaf.entropy.is_some() { flags.bits() | FLAG_ENTROPY } else { flags.bits() };
+    let flags = if leaf.user.is_none() { flags } else { flags | FLAG_USER };
+    let flags = if leaf.observed.is_some() { flags | FLAG_OBSERVED } else { flags };
     put!(out, leaf.request, leaf.request_content, leaf.issued_at_ms, u8::from(leaf.client_chosen), leaf.slot);
     put!(out, leaf.tenant, leaf.agent, leaf.session, leaf.cohort, leaf.tool, leaf.region, leaf.resource);
     put!(out, leaf.action_kind, leaf.policy_rev, leaf.control_rev, leaf.policy_verdict, leaf.verdict);
@@ -257,6 +277,12 @@ fn put_decision(out: &mut Vec<u8>, leaf: &DecisionLeaf) {
     put!(out, leaf.rules, leaf.detections, leaf.reasons, leaf.costs, fitting as u8);
     leaf.quota[..fitting].iter().for_each(|quota| quota.write_to(out));
     out.extend(leaf.entropy);
+    if !leaf.user.is_none() {
+        leaf.user.write_to(out);
+    }
+    if let Some(observed) = &leaf.observed {
+        observed.write_to(out);
+    }
 }
 
 /// Reads the fields after the kind byte. Returns `None` if the input is too short, and an inner
@@ -331,10 +357,22 @@ fn read_decision(reader: &mut Reader<'_>) -> Option<Result<DecisionLeaf, LeafErr
         costs: reader.field()?,
         quota: reader.field()?,
         entropy: None,
+        user: KeyedId::NONE,
+        observed: None,
     };
-    if leaf.flags.bits() & FLAG_ENTROPY != 0 {
-        leaf.flags = DecisionFlags::from_bits_retain(leaf.flags.bits() & !FLAG_ENTROPY);
+    let flags = leaf.flags.bits();
+    leaf.flags = DecisionFlags::from_bits_retain(flags & !(FLAG_ENTROPY | FLAG_USER | FLAG_OBSERVED));
+    if flags & FLAG_ENTROPY != 0 {
         leaf.entropy = Some(reader.u8()?);
+    }
+    if flags & FLAG_USER != 0 {
+        leaf.user = reader.field()?;
+        if leaf.user.is_none() {
+            return Some(Err(LeafError::Range("user")));
+        }
+    }
+    if flags & FLAG_OBSERVED != 0 {
+        leaf.observed = Some(reader.field()?);
     }
     Some(Ok(leaf))
 }

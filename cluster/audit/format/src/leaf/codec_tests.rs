@@ -44,6 +44,8 @@ fn sample() -> LeafV1 {
         costs: vec![(id(27), 28)],
         quota: vec![QuotaLeaf { limit: 29, cap: 30, remaining: 31, reset_ns: 32, flags: 1 }],
         entropy: None,
+        user: KeyedId::NONE,
+        observed: None,
     };
     let event = LeafEvent::Decision(Box::new(decision));
     LeafV1 { group: 2, era: 1, leaf_index: 77, now_ns: 88, term: 99, body_commitment: [0xab; 32], event }
@@ -119,6 +121,7 @@ fn ended() -> ReservationLeaf {
         estimated: 1,
         costs: vec![(id(7), 8, 0)],
         quota: vec![(quota, 13)],
+        user: id(14),
     }
 }
 
@@ -138,18 +141,28 @@ fn ended_hex() -> String {
         "01".to_owned(),
         "090000000a000000000000000b000000000000000c0000000000000004".to_owned(),
         "0d00000000000000".to_owned(),
+        "0e".repeat(16),
     ]
     .concat()
 }
 
 fn approval() -> ApprovalLeaf {
-    ApprovalLeaf { slot: 0x0102, tenant: id(3), agent: id(4), decision: 5, state: 2, digest: id(6), approver: id(7) }
+    ApprovalLeaf {
+        slot: 0x0102,
+        tenant: id(3),
+        agent: id(4),
+        decision: 5,
+        state: 2,
+        digest: id(6),
+        approver: id(7),
+        user: id(8),
+    }
 }
 
 /// The expected encoding of `approval`, written by hand from FORMATS.md.
 fn approval_hex() -> String {
     let ids = |byte: &str| byte.repeat(16);
-    ["0201", &ids("03"), &ids("04"), "0500000000000000", "02", &ids("06"), &ids("07")].concat()
+    ["0201", &ids("03"), &ids("04"), "0500000000000000", "02", &ids("06"), &ids("07"), &ids("08")].concat()
 }
 
 #[test]
@@ -203,6 +216,9 @@ fn fullest() -> LeafV1 {
     let quota = QuotaLeaf { limit: 1, cap: 2, remaining: 3, reset_ns: 4, flags: 0 };
     decision.quota = vec![quota; QUOTA_MAX];
     decision.entropy = Some(200);
+    decision.user = id(2);
+    decision.observed =
+        Some(ObservedLeaf { verdict: 4, rules: decision.rules.clone(), reasons: decision.reasons.clone() });
     leaf
 }
 
@@ -222,9 +238,21 @@ fn entropy_is_encoded_as_a_flag_and_a_byte_after_the_lists() {
     let mut unsaid = bytes.clone();
     unsaid[241] = 3;
     assert_eq!(LeafV1::decode(&unsaid), Err(LeafError::Trailing), "the flag is missing");
-    let mut unknown = bytes;
-    unknown[241] |= 0b1000_0000;
-    assert_eq!(LeafV1::decode(&unknown), Err(LeafError::Range("flags")));
+}
+
+#[test]
+fn the_user_and_the_observed_verdict_follow_the_lists_only_if_present() {
+    let mut leaf = sample();
+    let LeafEvent::Decision(decision) = &mut leaf.event else { unreachable!("sample is a decision") };
+    decision.user = id(9);
+    decision.observed = Some(ObservedLeaf { verdict: 4, rules: vec![[7; 8]], reasons: vec![(1, 4)] });
+    let mut head = sample().encode();
+    head[241] |= 0b1000_1000;
+    let tail = hex::decode("0401070707070707070701010400000000000000").expect("hex");
+    let with_user = |byte: u8| [head.clone(), vec![byte; 16], tail.clone()].concat();
+    assert_eq!(leaf.encode(), with_user(9));
+    assert_eq!(LeafV1::decode(&with_user(9)), Ok(leaf));
+    assert_eq!(LeafV1::decode(&with_user(0)), Err(LeafError::Range("user")));
 }
 
 #[test]
@@ -276,10 +304,16 @@ fn the_bytes_of_the_other_kinds_are_pinned() {
                 source: ChargeLeaf::ADJUSTMENT,
                 decision: 5,
                 amounts: vec![(id(3), -2)],
+                user: id(4),
                 ..ChargeLeaf::default()
             })),
             "0b",
-            format!("0200{}0001050000000000000001{}feffffffffffffff00", "00".repeat(96), "03".repeat(16)),
+            format!(
+                "0200{}0001050000000000000001{}feffffffffffffff00{}",
+                "00".repeat(96),
+                "03".repeat(16),
+                "04".repeat(16)
+            ),
         ),
         (
             LeafEvent::DenialsRepeated(RepeatedDenialsLeaf {
@@ -288,9 +322,10 @@ fn the_bytes_of_the_other_kinds_are_pinned() {
                 agent: id(4),
                 decision: 5,
                 count: 6,
+                user: id(7),
             }),
             "08",
-            format!("0200{}{}05000000000000000600000000000000", "03".repeat(16), "04".repeat(16)),
+            format!("0200{}{}05000000000000000600000000000000{}", "03".repeat(16), "04".repeat(16), "07".repeat(16)),
         ),
         (
             LeafEvent::SubjectsErased(vec![ErasedLeaf { tenant: id(3), subject: id(4), below: 5 }]),
@@ -321,6 +356,7 @@ fn sixteen_limits_fit_an_ordinary_leaf() {
     let mut leaf = fullest();
     let LeafEvent::Decision(decision) = &mut leaf.event else { unreachable!("a decision") };
     decision.costs.truncate(3);
+    decision.observed = None;
     assert_eq!(LeafV1::decode(&leaf.encode()), Ok(leaf));
 }
 
@@ -402,6 +438,12 @@ fn any_decision() -> impl Strategy<Value = DecisionLeaf> {
         costs: lists.3,
         quota: lists.4,
         entropy: (longs[2] % 3 > 0).then_some(longs[3] as u8),
+        user: if small.7 { ids[7] } else { KeyedId::NONE },
+        observed: (small.6 > 127).then(|| ObservedLeaf {
+            verdict: small.0,
+            rules: vec![request_content],
+            reasons: vec![(small.6, longs[0])],
+        }),
     })
 }
 

@@ -111,11 +111,21 @@ fn agent_of(step: u64) -> KeyedId {
     KeyedId([10 + (step % 5) as u8; 16])
 }
 
+/// Each agent serves one user, so that a user's counts must equal the agent's.
+fn user_of(step: u64) -> KeyedId {
+    KeyedId([20 + (step % 5) as u8; 16])
+}
+
 /// Generates the decision for a step, cycling through a reservation, a charge, an escalation and a
 /// denial.
 fn decision(step: u64) -> (LeafEvent, Count) {
-    let allowed =
-        DecisionLeaf { tenant: TENANT, agent: agent_of(step), costs: vec![(MONEY, 100)], ..DecisionLeaf::default() };
+    let allowed = DecisionLeaf {
+        tenant: TENANT,
+        agent: agent_of(step),
+        user: user_of(step),
+        costs: vec![(MONEY, 100)],
+        ..DecisionLeaf::default()
+    };
     let reasons = vec![(reason::APPROVAL_OPENED, 1)];
     let (decided, count) = match step % 4 {
         0 => (DecisionLeaf { reserved: 1, reserve_ttl_s: 60, ..allowed }, ([1, 0, 0, 0, 0], [0; 4], 0)),
@@ -139,11 +149,11 @@ fn ending(step: u64, decision: u64) -> (LeafEvent, Count) {
             let state = 1 + (step % 3) as u8;
             let digest = KeyedId::NONE;
             let approver = KeyedId::NONE;
-            let decided = ApprovalLeaf { slot, tenant, agent, decision, state, digest, approver };
+            let decided = ApprovalLeaf { slot, tenant, agent, decision, state, digest, approver, user: user_of(step) };
             (LeafEvent::ApprovalDecided(decided), ([0; 5], [0, 1, 2, 3].map(|at| u64::from(at == state)), 0))
         }
         _ => {
-            let repeats = RepeatedDenialsLeaf { slot, tenant, agent, decision, count: 3 };
+            let repeats = RepeatedDenialsLeaf { slot, tenant, agent, decision, count: 3, user: user_of(step) };
             (LeafEvent::DenialsRepeated(repeats), ([0, 0, 0, 3, 0], [0; 4], 0))
         }
     }
@@ -164,6 +174,7 @@ fn settlement(step: u64, decision: u64, end: u8, used: u64) -> LeafEvent {
         estimated: 0,
         costs,
         quota,
+        user: user_of(step),
     };
     LeafEvent::ReservationEnded(Box::new(ended))
 }

@@ -14,6 +14,11 @@ pub(super) fn check_decision(decision: &DecisionLeaf) -> Result<(), LeafError> {
     list("reasons", &decision.reasons, REASONS_MAX)?;
     list("costs", &decision.costs, COSTS_MAX)?;
     list("quota", &decision.quota, QUOTA_MAX)?;
+    if let Some(observed) = &decision.observed {
+        list("observed rules", &observed.rules, RULES_MAX)?;
+        list("observed reasons", &observed.reasons, REASONS_MAX)?;
+        range("observed verdict", observed.verdict < 5)?;
+    }
     range("policy_verdict", decision.policy_verdict < 5)?;
     range("verdict", decision.verdict < 5)?;
     range("status", decision.status < 4)?;
