@@ -25,7 +25,8 @@ use crate::traffic::Traffic;
 use crate::{CLUSTER, SEED};
 
 /// Display names of the sections of a search index.
-pub const PARTS: [&str; 9] = ["zones", "tenant", "agent", "session", "tool", "verdict", "risk", "rule", "kind"];
+pub const PARTS: [&str; 11] =
+    ["zones", "tenant", "agent", "session", "tool", "verdict", "risk", "rule", "kind", "user", "tag"];
 
 /// Sizes and timings of the written data, summed over all logs.
 #[derive(Default, Clone)]

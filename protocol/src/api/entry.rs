@@ -57,7 +57,7 @@ pub struct RawLeavesQuery {
 }
 
 /// Query parameters for searching audit entries. An entry must match all given filters. Filtering
-/// by agent, session, tool or text also requires `tenant`.
+/// by agent, user, session, tool or text also requires `tenant`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct EntryQuery {
@@ -105,6 +105,16 @@ pub struct EntryQuery {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(max_length = 256)]
     pub text: Option<String>,
+    /// Return only this user's decisions (`context.user`, verified or not), with their settlements,
+    /// approvals, repeated denials and adjustments. Requires `tenant`.
+    pub user: Option<String>,
+    /// Return only decisions with a verdict that observe mode did not enforce. `verdict` and `rule`
+    /// then refer to that verdict.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub observed: bool,
+    /// Return only settlements and charges whose amount is an estimate.
+    #[serde(skip_serializing_if = "crate::is_default")]
+    pub estimated: bool,
     /// The sort order: `desc` (newest first, the default) or `asc` (oldest first).
     #[schema(value_type = Option<schema::SortOrder>)]
     pub order: Option<String>,
@@ -126,14 +136,14 @@ impl EntryQuery {
     /// Checks that filters which only make sense within a tenant are accompanied by `tenant`.
     ///
     /// # Errors
-    /// Returns `malformed-request` if `agent`, `session`, `tool` or `text` is set without `tenant`.
+    /// Returns `malformed-request` if `agent`, `user`, `session`, `tool` or `text` is set without `tenant`.
     pub fn check(&self) -> Result<(), Problem> {
         match self.tenant.is_none()
-            && [&self.agent, &self.session, &self.tool, &self.text].iter().any(|one| one.is_some())
+            && [&self.agent, &self.user, &self.session, &self.tool, &self.text].iter().any(|one| one.is_some())
         {
             true => Err(Problem::new(
                 Code::MalformedRequest,
-                "the filters `agent`, `session`, `tool` and `text` require a tenant; specify one",
+                "the filters `agent`, `user`, `session`, `tool` and `text` require a tenant; specify one",
             )),
             false => Ok(()),
         }
@@ -224,6 +234,9 @@ pub struct EntryDetails {
     pub tenant: Option<String>,
     /// The agent's name.
     pub agent: Option<String>,
+    /// The user of this entry's action, or of the decision that it refers to. The user may be
+    /// unverified, and the tenant's redaction level applies to the id.
+    pub user: Option<String>,
     /// The decision that the entry refers to, for approvals, settlements, repeated denials and
     /// notices.
     pub decision: Option<DecisionId>,

@@ -44,6 +44,12 @@ pub struct Filter {
     pub rule: Option<[u8; 8]>,
     /// The kind of leaf, as its encoded kind byte.
     pub kind: Option<u8>,
+    /// Keyed id of the user, verified or not. See [`LeafEvent::user`].
+    pub user: Option<KeyedId>,
+    /// Selects decisions that have an observed verdict. `verdict` and `rule` then refer to it.
+    pub observed: bool,
+    /// Selects settlements and charges whose amount is an estimate.
+    pub estimated: bool,
 }
 
 impl Filter {
@@ -54,13 +60,15 @@ impl Filter {
             && self.kind.is_none_or(|kind| kind == leaf.event.kind_byte())
             && self.tenant.is_none_or(|wanted| wanted == tenant)
             && self.agent.is_none_or(|wanted| wanted == agent)
+            && self.user.is_none_or(|wanted| wanted == leaf.event.user())
+            && (!self.estimated || leaf.event.is_estimated())
             && (!self.is_about_decisions() || self.matches_decision(&leaf.event))
     }
 
     /// Returns `true` if the filter sets a field that only decisions have.
     pub fn is_about_decisions(&self) -> bool {
         let ids = [self.session, self.tool, self.cohort, self.region].iter().any(Option::is_some);
-        ids || self.rule.is_some() || self.verdict.is_some() || self.filters_risk()
+        ids || self.observed || self.rule.is_some() || self.verdict.is_some() || self.filters_risk()
     }
 
     /// Returns `true` if the filter sets a minimum or maximum risk score.
@@ -86,13 +94,18 @@ impl Filter {
 
     fn matches_decision(&self, event: &LeafEvent) -> bool {
         let LeafEvent::Decision(found) = event else { return false };
+        let (verdict, rules) = match &found.observed {
+            _ if !self.observed => (found.verdict, &found.rules),
+            Some(observed) => (observed.verdict, &observed.rules),
+            None => return false,
+        };
         let (least, most) = self.risks();
         self.session.is_none_or(|wanted| wanted == found.session)
             && self.tool.is_none_or(|wanted| wanted == found.tool)
             && self.cohort.is_none_or(|wanted| wanted == found.cohort)
             && self.region.is_none_or(|wanted| wanted == found.region)
-            && self.verdict.is_none_or(|wanted| wanted == found.verdict)
-            && self.rule.is_none_or(|wanted| found.rules.contains(&wanted))
+            && self.verdict.is_none_or(|wanted| wanted == verdict)
+            && self.rule.is_none_or(|wanted| rules.contains(&wanted))
             && (!self.filters_risk() || (least..=most).contains(&found.risk))
     }
 }

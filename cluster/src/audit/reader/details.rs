@@ -146,6 +146,7 @@ impl<'v> RecordDescriber<'v> {
         let mut details = EntryDetails {
             at: rfc3339(record.leaf.now_ns),
             agent: source.action().map(|action| action.agent.clone()),
+            user: source.action().map(|action| action.user.clone()).filter(|user| !user.is_empty()),
             decision: about(view, &record.leaf),
             name: source.action().map(|action| action.name.clone()),
             ..EntryDetails::default()

@@ -303,6 +303,9 @@ fn filter_of(reader: &AuditReader, view: &ControlView, query: &EntryQuery) -> Re
         risk_max: risk(query.risk_max)?,
         rule: query.rule.as_deref().map(rule_hash),
         kind: query.kind.as_deref().map(kind_of).transpose()?,
+        user: keyed("user", &query.user)?,
+        observed: query.observed,
+        estimated: query.estimated,
     };
     if filter.risks().0 > filter.risks().1 {
         return Err(malformed("risk_min must not be greater than risk_max"));

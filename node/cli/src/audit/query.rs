@@ -9,6 +9,7 @@ use itertools::Itertools;
 
 use nethical_protocol::action::money;
 use nethical_protocol::api::{EntryPage, EntryQuery, EntryView, ListEntries};
+use nethical_protocol::decision::Decision;
 use nethical_protocol::time::rfc3339;
 
 use super::{EndpointArgs, time};
@@ -40,6 +41,9 @@ pub struct FilterArgs {
     /// Select only audit records of this agent. Requires --tenant.
     #[arg(long, requires = "tenant")]
     agent: Option<String>,
+    /// Select only audit records of actions for this user (`context.user`). Requires --tenant.
+    #[arg(long, requires = "tenant")]
+    user: Option<String>,
     /// Select only audit records of this session (one task of an agent). Requires --tenant.
     #[arg(long, requires = "tenant")]
     session: Option<String>,
@@ -57,6 +61,13 @@ pub struct FilterArgs {
     /// Select only decisions with this verdict: allow, restrict, escalate, block or terminate.
     #[arg(long)]
     verdict: Option<String>,
+    /// Select only decisions with a verdict that observe mode did not enforce. --verdict and --rule
+    /// then refer to that verdict.
+    #[arg(long)]
+    observed: bool,
+    /// Select only settlements and charges whose amount is an estimate.
+    #[arg(long)]
+    estimated: bool,
     /// Select only decisions with at least this risk score (0 to 1000).
     #[arg(long, value_name = "RISK")]
     risk_min: Option<u16>,
@@ -128,6 +139,9 @@ impl FilterArgs {
             rule,
             kind,
             text,
+            user,
+            observed,
+            estimated,
         } = self.clone();
         let [from_ns, to_ns] = [since, until].map(|time| time.map(|time| time.at_ns));
         EntryQuery {
@@ -145,6 +159,9 @@ impl FilterArgs {
             rule,
             kind,
             text,
+            user,
+            observed,
+            estimated,
             ..Default::default()
         }
     }
@@ -223,7 +240,7 @@ impl Pages {
     }
 }
 
-/// Warns about each agent, session, tool or rule in `query` that occurs in no audit record at all.
+/// Warns about each agent, user, session, tool or rule in `query` that occurs in no audit record at all.
 /// Commands call this after an empty result, which a misspelt name would otherwise make look real.
 ///
 /// Each name costs one request for one entry. An error or an incomplete search prints nothing.
@@ -231,9 +248,10 @@ pub async fn warn_of_unknown_names(admin: &Admin, query: &EntryQuery) {
     let any = || EntryQuery { tenant: query.tenant.clone(), limit: Some(1), ..EntryQuery::default() };
     let searches = vec![
         ("agent", &query.agent, EntryQuery { agent: query.agent.clone(), ..any() }),
+        ("user", &query.user, EntryQuery { user: query.user.clone(), ..any() }),
         ("session", &query.session, EntryQuery { session: query.session.clone(), ..any() }),
         ("tool", &query.tool, EntryQuery { tool: query.tool.clone(), ..any() }),
-        ("rule", &query.rule, EntryQuery { rule: query.rule.clone(), ..any() }),
+        ("rule", &query.rule, EntryQuery { rule: query.rule.clone(), observed: query.observed, ..any() }),
     ];
     for (what, name, search) in searches {
         let Some(name) = name else { continue };
@@ -332,14 +350,26 @@ pub fn cells(entry: &EntryView) -> [String; 8] {
         named(details.agent.as_ref(), "agent"),
         action,
         or_dash(decision.map(|decision| decision.risk.score)),
-        or_dash(decision.map(|decision| decision.verdict.as_str()).or(details.outcome.as_deref())),
+        or_dash(decision.map(verdict_text).as_deref().or(details.outcome.as_deref())),
         notes.chain(source).join("; ")
     ]
 }
 
+/// Returns the enforced verdict and any observed one, such as `allow (would block)`.
+pub fn verdict_text(decision: &Decision) -> String {
+    let enforced = decision.verdict.as_str();
+    match &decision.observed {
+        Some(observed) => format!("{enforced} (would {})", observed.verdict.as_str()),
+        None => enforced.to_owned(),
+    }
+}
+
 /// Returns the reasons for the entry's decision, or an empty list if the entry is not a decision.
 pub fn reasons(entry: &EntryView) -> Vec<String> {
-    entry.decision.iter().flat_map(|decision| &decision.reasons).map(|reason| reason.detail.clone()).collect()
+    let Some(decision) = &entry.decision else { return Vec::new() };
+    let enforced = decision.reasons.iter().map(|reason| reason.detail.clone());
+    let observed = decision.observed.iter().flat_map(|observed| &observed.reasons);
+    enforced.chain(observed.map(|reason| format!("not enforced: {}", reason.detail))).collect()
 }
 
 /// Returns human-readable details of an entry, where present: its description, repeat count,

@@ -31,12 +31,12 @@ use bloom::SegmentBloomFilter;
 pub use posting::{Dimension, Postings};
 pub use ranges::ZoneMap;
 pub use row::{Rows, key_of};
-use row::{bucket_of, rule_key};
+use row::{TAG_ESTIMATED, bucket_of, wanted_rule};
 
 const MAGIC: [u8; 4] = *b"SIDX";
 /// Length in bytes of the fixed-size fields in the index header: magic bytes, leaf count, frame
 /// count, Bloom filter size, the zone map of the whole segment, and the length and checksum of each
-/// of the nine parts.
+/// of the eleven parts.
 const FIXED_BYTES: usize = 16 + ranges::ZONE_BYTES + PARTS * 8;
 const PARTS: usize = 1 + Dimension::ALL.len();
 /// Maximum length of the index header in bytes.
@@ -198,10 +198,19 @@ pub fn wanted(filter: &Filter) -> Vec<(Dimension, Vec<u64>)> {
     let mut all = Vec::new();
     let id = |dimension, id: Option<_>| id.map(|id| (dimension, vec![key_of(id)]));
     all.extend(id(Dimension::Session, filter.session));
+    all.extend(id(Dimension::User, filter.user));
     all.extend(id(Dimension::Agent, filter.agent));
-    all.extend(filter.rule.map(|rule| (Dimension::Rule, vec![rule_key(rule)])));
+    all.extend(wanted_rule(filter).map(|rule| (Dimension::Rule, vec![rule])));
     all.extend(id(Dimension::Tool, filter.tool));
-    all.extend(filter.verdict.map(|verdict| (Dimension::Verdict, vec![u64::from(verdict)])));
+    if filter.observed {
+        let verdicts = (0..TAG_ESTIMATED).filter(|verdict| filter.verdict.is_none_or(|wanted| wanted == *verdict));
+        all.push((Dimension::Tag, verdicts.map(u64::from).collect()));
+    } else {
+        all.extend(filter.verdict.map(|verdict| (Dimension::Verdict, vec![u64::from(verdict)])));
+    }
+    if filter.estimated {
+        all.push((Dimension::Tag, vec![u64::from(TAG_ESTIMATED)]));
+    }
     if filter.filters_risk() {
         let (least, most) = filter.risks();
         all.push((Dimension::Risk, (bucket_of(least)..=bucket_of(most)).map(u64::from).collect()));

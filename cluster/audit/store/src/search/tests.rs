@@ -203,6 +203,7 @@ fn filters() -> impl Strategy<Value = Filter> {
             risk_max,
             rule: rule.map(u64::to_le_bytes),
             kind,
+            ..Filter::default()
         }
     })
 }

@@ -128,7 +128,7 @@ impl<'a> Subject<'a> {
         let Some(decision) = &entry.decision else {
             return format!("{} in {}", entry.kind, entry.decision_id.log.origin(cluster));
         };
-        let verdict = decision.verdict.as_str();
+        let verdict = crate::audit::query::verdict_text(decision);
         let (Some(agent), Some(name)) = (self.actor, self.name) else {
             let state = entry.body_state.as_deref().unwrap_or("absent");
             return format!("{verdict}: the action's details are unavailable (record body: {state})");

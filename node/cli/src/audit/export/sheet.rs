@@ -19,7 +19,7 @@ use nethical_protocol::time::rfc3339;
 use crate::audit::query::{changes, meaning, reasons};
 
 /// The header row. Append new columns at the end.
-const COLUMNS: [&str; 22] = [
+const COLUMNS: [&str; 23] = [
     "time",
     "id",
     "kind",
@@ -42,6 +42,7 @@ const COLUMNS: [&str; 22] = [
     "output_tokens",
     "user",
     "estimated",
+    "observed_verdict",
 ];
 /// Maximum number of characters of an action's arguments. Longer arguments are truncated.
 const ARGUMENTS_CHARS_MAX: usize = 4_000;
@@ -131,8 +132,10 @@ fn row(entry: &EntryView, decisions: u64) -> Vec<String> {
         amount(price::INPUT),
         amount(price::OUTPUT),
     ];
-    let user = action.and_then(|action| action["user"]["id"].as_str()).unwrap_or_default().to_owned();
-    let last = [escape_formulas(&user), details.estimated.to_string()];
+    let user = details.user.as_deref().unwrap_or_default();
+    let observed = entry.decision.as_ref().and_then(|decision| decision.observed.as_ref());
+    let observed = observed.map_or("", |observed| observed.verdict.as_str());
+    let last = [escape_formulas(user), details.estimated.to_string(), observed.to_owned()];
     texts.iter().map(|text| escape_formulas(text)).chain(numbers).chain(last).collect()
 }
 
@@ -183,6 +186,16 @@ mod tests {
         let mut entry = entries::control();
         entry.details.agent = Some("a\u{200b}b\u{e0041}\u{202e}é".into());
         assert_eq!(parsed(&[entry])[0]["agent"], "a[U+200B]b[U+E0041][U+202E]é");
+    }
+
+    #[test]
+    fn an_observed_verdict_is_shown_beside_the_enforced_one() {
+        let mut entry = entries::all().remove(0);
+        let decision = entry.decision.as_mut().expect("a decision");
+        decision.observed = serde_json::from_str(r#"{"verdict":"block","reasons":[]}"#).expect("a verdict");
+        assert_eq!(crate::audit::query::cells(&entry)[6], "allow (would block)");
+        let rows = parsed(&[entry]);
+        assert_eq!(["verdict", "observed_verdict"].map(|column| rows[0][column].as_str()), ["allow", "block"]);
     }
 
     #[test]

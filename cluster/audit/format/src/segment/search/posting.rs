@@ -37,12 +37,26 @@ pub enum Dimension {
     Rule,
     /// The leaf's kind.
     Kind,
+    /// The user.
+    User,
+    /// A decision's observed verdict, or the fact that a charge is an estimate.
+    Tag,
 }
 
 impl Dimension {
     /// All dimensions, in the order in which the index stores them.
-    pub const ALL: [Self; 8] =
-        [Self::Tenant, Self::Agent, Self::Session, Self::Tool, Self::Verdict, Self::Risk, Self::Rule, Self::Kind];
+    pub const ALL: [Self; 10] = [
+        Self::Tenant,
+        Self::Agent,
+        Self::Session,
+        Self::Tool,
+        Self::Verdict,
+        Self::Risk,
+        Self::Rule,
+        Self::Kind,
+        Self::User,
+        Self::Tag,
+    ];
 }
 
 const KEYED: u32 = 1;

@@ -2,8 +2,8 @@
 //! written.
 //!
 //! An open segment is searched by scanning its rows. When the segment is closed, the rows are
-//! encoded as its search index. Each leaf takes 48 bytes, plus 16 bytes per rule. A full segment
-//! therefore takes 3 MiB, plus 1 MiB if each decision has one rule, and at most 11 MiB.
+//! encoded as its search index. Each leaf takes 56 bytes, plus 16 bytes per rule. A full segment
+//! therefore takes 3.5 MiB, plus 1 MiB if each decision has one rule, and at most 19.5 MiB.
 
 use nethical_protocol::ids::KeyedId;
 
@@ -17,6 +17,8 @@ pub const RISK_BUCKETS: u16 = 32;
 /// Sentinel value for a leaf that has no verdict.
 const NO_VERDICT: u8 = u8::MAX;
 const NO_RISK: u16 = u16::MAX;
+/// The key of an estimated charge in [`Dimension::Tag`]. The lower keys are observed verdicts.
+pub(super) const TAG_ESTIMATED: u8 = 5;
 
 /// The searchable fields of one leaf. Ids are stored as index keys (see [`key_of`]). If the leaf
 /// lacks an id, for example a session id, that key is 0.
@@ -30,6 +32,8 @@ struct Row {
     risk: u16,
     verdict: u8,
     kind: u8,
+    user: u64,
+    tag: Option<u8>,
 }
 
 /// The searchable fields of all leaves that have been added to a segment.
@@ -50,6 +54,12 @@ pub fn key_of(id: KeyedId) -> u64 {
 /// Returns the index key of a rule, given the first 8 bytes of its hash.
 pub(super) fn rule_key(rule: [u8; 8]) -> u64 {
     u64::from_be_bytes(rule).max(1)
+}
+
+/// Returns the index key of the rule that a filter selects. The key of an observed rule is inverted,
+/// so that it does not match the same rule when it is enforced.
+pub(super) fn wanted_rule(filter: &Filter) -> Option<u64> {
+    filter.rule.map(rule_key).map(|key| if filter.observed { !key } else { key })
 }
 
 /// Returns the index bucket of a risk score.
@@ -74,6 +84,8 @@ impl Rows {
             row.kind = leaf.event.kind_byte();
             row.tenant = key_of(tenant);
             row.agent = key_of(agent);
+            row.user = key_of(leaf.event.user());
+            row.tag = leaf.event.is_estimated().then_some(TAG_ESTIMATED);
             if let LeafEvent::Decision(found) = &leaf.event {
                 row.session = key_of(found.session);
                 row.tool = key_of(found.tool);
@@ -81,6 +93,10 @@ impl Rows {
                 row.verdict = found.verdict;
                 let position = self.rows.len() as u32;
                 self.rules.extend(found.rules.iter().map(|rule| (position, rule_key(*rule))));
+                if let Some(observed) = &found.observed {
+                    row.tag = Some(observed.verdict);
+                    self.rules.extend(observed.rules.iter().map(|rule| (position, !rule_key(*rule))));
+                }
             }
         }
         self.rows.push(row);
@@ -128,12 +144,14 @@ impl Rows {
     pub fn find(&self, filter: &Filter, positions: std::ops::Range<usize>) -> Vec<u32> {
         let Some((first, last)) = filter.times() else { return Vec::new() };
         let (least, most) = filter.risks();
-        let keys = [filter.tenant, filter.agent, filter.session, filter.tool].map(|id| id.map(key_of));
+        let keys = [filter.tenant, filter.agent, filter.session, filter.tool, filter.user].map(|id| id.map(key_of));
         let fits = |row: &Row| {
-            let own = [row.tenant, row.agent, row.session, row.tool];
+            let own = [row.tenant, row.agent, row.session, row.tool, row.user];
+            let verdict = if filter.observed { row.tag } else { Some(row.verdict) };
             (first..=last).contains(&row.at_ns)
                 && keys.iter().zip(own).all(|(wanted, own)| wanted.is_none_or(|wanted| wanted == own))
-                && filter.verdict.is_none_or(|verdict| verdict == row.verdict)
+                && verdict.is_some_and(|verdict| filter.verdict.is_none_or(|wanted| wanted == verdict))
+                && (!filter.estimated || row.tag == Some(TAG_ESTIMATED))
                 && filter.kind.is_none_or(|kind| kind == row.kind)
                 && (!filter.filters_risk() || (least..=most).contains(&row.risk))
                 && (!filter.is_about_decisions() || row.risk != NO_RISK)
@@ -141,7 +159,7 @@ impl Rows {
         let begin = positions.start;
         let rows = self.rows.get(positions).unwrap_or_default();
         let found = rows.iter().enumerate().filter(|(_, row)| fits(row)).map(|(at, _)| (begin + at) as u32);
-        found.filter(|position| filter.rule.is_none_or(|rule| self.names(*position, rule_key(rule)))).collect()
+        found.filter(|position| wanted_rule(filter).is_none_or(|rule| self.names(*position, rule))).collect()
     }
 
     fn names(&self, position: u32, rule: u64) -> bool {
@@ -161,6 +179,8 @@ impl Row {
             Dimension::Verdict => (self.verdict != NO_VERDICT).then_some(u64::from(self.verdict)),
             Dimension::Risk => (self.risk != NO_RISK).then(|| u64::from(bucket_of(self.risk))),
             Dimension::Kind => (self.kind != 0).then_some(u64::from(self.kind)),
+            Dimension::User => id(self.user),
+            Dimension::Tag => self.tag.map(u64::from),
             Dimension::Rule => None,
         }
     }

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use nethical_protocol::ids::KeyedId;
 
 use super::*;
-use crate::leaf::{DecisionLeaf, HoldLeaf, LeafEvent, LeafV1};
+use crate::leaf::{ChargeLeaf, DecisionLeaf, HoldLeaf, LeafEvent, LeafV1, ObservedLeaf};
 
 const FRAME: usize = 7;
 
@@ -129,6 +129,7 @@ fn filters() -> impl Strategy<Value = Filter> {
                 risk_min,
                 risk_max,
                 kind,
+                ..Filter::default()
             }
             .named()
         },
@@ -238,6 +239,41 @@ fn a_modified_byte_invalidates_only_the_index_part_that_contains_it() {
         assert_eq!(damaged.len(), 1, "byte {at}: {damaged:?}");
         let span = head.span(*damaged[0]);
         assert!((span.offset..span.offset + u64::from(span.length)).contains(&(at as u64)), "byte {at}");
+    }
+}
+
+#[test]
+fn users_observed_verdicts_and_estimates_are_indexed() {
+    let user = id(6, 1);
+    let observed = Some(ObservedLeaf { verdict: 3, rules: vec![rule(1)], reasons: Vec::new() });
+    let events = [
+        LeafEvent::Decision(Box::new(DecisionLeaf {
+            user,
+            verdict: 3,
+            rules: vec![rule(1)],
+            ..DecisionLeaf::default()
+        })),
+        LeafEvent::Decision(Box::new(DecisionLeaf { observed, ..DecisionLeaf::default() })),
+        LeafEvent::Charge(Box::new(ChargeLeaf { user, source: ChargeLeaf::ESTIMATE, ..ChargeLeaf::default() })),
+    ];
+    let leaves = events.map(|event| LeafV1 { event, ..leaf(&Draw::default(), 512) });
+    let rows = rows_of(&leaves);
+    let index = encode(&rows, 512, &frames_of(&leaves));
+
+    let any = Filter::default();
+    let cases: [(Filter, Vec<u32>); 6] = [
+        (Filter { user: Some(user), ..any }, vec![0, 2]),
+        (Filter { rule: Some(rule(1)), ..any }, vec![0]),
+        (Filter { observed: true, ..any }, vec![1]),
+        (Filter { observed: true, verdict: Some(3), rule: Some(rule(1)), ..any }, vec![1]),
+        (Filter { observed: true, verdict: Some(0), ..any }, vec![]),
+        (Filter { estimated: true, ..any }, vec![2]),
+    ];
+    for (filter, expected) in cases {
+        let matching: Vec<u32> = (0..3u32).filter(|at| filter.matches(&leaves[*at as usize])).collect();
+        assert_eq!(matching, expected, "{filter:?}");
+        assert_eq!(rows.find(&filter, 0..3), expected, "{filter:?}");
+        assert_eq!(candidates(&index, &filter), expected, "{filter:?}");
     }
 }
 
