@@ -156,6 +156,7 @@ async fn counts_of(stats: &Arc<Stats>, all: StatsQuery) -> Result<Counts, Proble
         days: count(stats, StatsQuery { step: Some(StatsStep::Day), ..all.clone() }).await?,
         refused_agents: count(stats, ranked("agent", StatsSort::Blocked)).await?,
         refusing_rules: count(stats, ranked("rule", StatsSort::Blocked)).await?,
+        observed: count(stats, StatsQuery { observed: true, ..ranked("rule", StatsSort::Decisions) }).await?,
         categories: count(stats, ranked("category", StatsSort::Decisions)).await?,
         owasp_ids: count(stats, ranked("owasp", StatsSort::Decisions)).await?,
         models: count(stats, ranked("model", StatsSort::Spend)).await?,

@@ -50,6 +50,8 @@ pub struct Counts {
     pub days: StatsView,
     pub refused_agents: StatsView,
     pub refusing_rules: StatsView,
+    /// The verdicts that observe mode did not enforce, by rule.
+    pub observed: StatsView,
     pub categories: StatsView,
     pub owasp_ids: StatsView,
     pub models: StatsView,
@@ -130,6 +132,23 @@ fn refusals(title: &str, heading: &str, view: &StatsView) -> Markup {
     }
 }
 
+fn not_enforced(view: &StatsView) -> Markup {
+    let rows: Vec<Vec<String>> = view.rows.iter().map(|row| finding_cells(label(row), Some(row))).collect();
+    let columns = [
+        ("Rule", "text"),
+        ("Decisions", "number"),
+        ("Would restrict", "number"),
+        ("Would escalate", "number"),
+        ("Would block", "number"),
+    ];
+    let total = number(view.total.decisions);
+    html! {
+        (table("Observed but not enforced", &columns, &rows))
+        (warning(&format!("Decisions that would have been stricter without observe mode: {total}.")))
+        @if view.more { (warning("Only the rules with the most decisions are shown.")) }
+    }
+}
+
 /// Returns the cells of one row in a findings table. `row` is `None` if the category or OWASP id
 /// had no findings.
 fn finding_cells(name: String, row: Option<&StatsRow>) -> Vec<String> {
@@ -164,6 +183,7 @@ impl Document {
             p { "A decision is counted once for each rule, limit or hold that contributed to its verdict." }
             (refusals("By agent", "Agent", &self.counts.refused_agents))
             (refusals("By rule", "Rule", &self.counts.refusing_rules))
+            @if self.counts.observed.total.decisions > 0 { (not_enforced(&self.counts.observed)) }
         };
         let bodies = [
             self.totals(),

@@ -114,6 +114,8 @@ pub async fn answer(
 fn check_query(asked: &StatsQuery) -> Result<&str, Problem> {
     let unsupported = [
         ("agent", asked.agent.is_some()),
+        ("user", asked.user.is_some()),
+        ("observed", asked.observed),
         ("home", asked.home.is_some()),
         ("step", asked.step.is_some()),
         ("sort", asked.sort.is_some()),

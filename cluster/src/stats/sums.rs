@@ -19,11 +19,12 @@ use nethical_audit_store::AuditStore;
 use nethical_audit_store::sums::query::{GroupKey, Grouped, SumsQuery, Totals};
 use nethical_audit_store::sums::table::Id;
 use nethical_audit_store::sums::{HOUR_NS, HourFile};
+use nethical_env::timeout;
 use nethical_protocol::action::price::TOKENS;
-use nethical_protocol::api::{StatsBy, StatsQuery, StatsView};
+use nethical_protocol::api::{StatsBy, StatsQuery, StatsView, check_name};
 use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{GroupId, LogId, NodeId};
+use nethical_protocol::ids::{GroupId, KeyedId, LogId, NodeId};
 use nethical_protocol::limits::FRAME_BYTES_MAX;
 use nethical_protocol::settings::privacy::PrivacyMode;
 use nethical_protocol::time::rfc3339;
@@ -45,6 +46,8 @@ const HOUR_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time that a leader spends adding new audit leaves to its aggregates before it responds
 /// to a query. Leaves that are not added by then are missing from the response.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(8);
+/// Maximum time that a leader spends counting one user's records.
+const USER_TIMEOUT: Duration = Duration::from_secs(8);
 /// Interval at which leaders aggregate new audit leaves.
 const LEADER_INTERVAL: Duration = Duration::from_secs(30);
 /// Followers update their aggregates every `FOLLOWER_INTERVALS * LEADER_INTERVAL`, so that a
@@ -70,6 +73,8 @@ message! {
         pub group: GroupId,
         /// The period, filters and grouping.
         pub query: SumsQuery,
+        /// If set, only this user's records are counted.
+        pub user: Option<KeyedId>,
     }
 
     /// A partition's aggregates for one query.
@@ -151,7 +156,10 @@ impl SumsRequestV1 {
     /// partition.
     pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> SumsResponseV1 {
         let (replica, _) = local_leader(&stats.replicas, self.group)?;
-        let (grouped, is_complete) = read_local(&stats, &replica.store, self.query.clone()).await?;
+        let (grouped, is_complete) = match self.user {
+            Some(user) => Box::pin(read_user(&stats, &replica.store, user, self.query.clone())).await?,
+            None => read_local(&stats, &replica.store, self.query.clone()).await?,
+        };
         let more = grouped.groups.len() > GROUPS_MAX;
         let largest = grouped.groups.into_iter().sorted_by_cached_key(|(_, totals)| Reverse(totals.rank(&self.query)));
         let bounded = |(key, mut totals): (GroupKey, Totals)| {
@@ -163,6 +171,23 @@ impl SumsRequestV1 {
         let groups = largest.take(GROUPS_MAX).map(bounded).collect();
         let totals = grouped.totals.into_iter().collect();
         Ok(SumsV1 { log: replica.store.log(), groups, totals, more, is_complete })
+    }
+}
+
+/// Counts one user's records in a replica. If they exceed the limit on records or time, the result is
+/// empty and the returned flag is `false`.
+async fn read_user(
+    stats: &Stats,
+    store: &AuditStore,
+    user: KeyedId,
+    query: SumsQuery,
+) -> Result<(Grouped, bool), Problem> {
+    let counting = store.query_user_sums(&*stats.env.blocking_pool, &stats.reader.index_cache, user, query.clone());
+    let counted = timeout(&*stats.env.clock, USER_TIMEOUT, counting).await;
+    match counted {
+        Some(Ok(Some(grouped))) => Ok((grouped, true)),
+        Some(Err(error)) => Err(Problem::new(Code::Internal, format!("cannot read the user's records: {error}"))),
+        Some(Ok(None)) | None => Ok((Grouped::new(query), false)),
     }
 }
 
@@ -212,9 +237,22 @@ pub(crate) async fn count(
     if !(1..=ROWS_MAX).contains(&limit) {
         return Err(malformed(format!("limit must be 1 to {ROWS_MAX}")));
     }
+    let user = match (&asked.user, tenants.first().filter(|_| asked.tenant.is_some())) {
+        (Some(user), Some(tenant)) => {
+            check_name("user", user)?;
+            Some(tenant.keys.keyed_id("user", user))
+        }
+        (Some(_), None) => return Err(malformed("filtering by user also requires a tenant")),
+        (None, _) => None,
+    };
     let reach = stats.replicas.reach(asked.tenant.as_deref(), asked.home.as_deref())?;
-    let requests = reach.partitions.iter().map(|group| (*group, SumsRequestV1 { group: *group, query: query.clone() }));
+    let requests =
+        reach.partitions.iter().map(|group| (*group, SumsRequestV1 { group: *group, query: query.clone(), user }));
     let (answers, mut silent) = call_leaders(&stats.replicas, requests.collect(), TIMEOUT).await;
+    if user.is_some() && answers.values().any(|sums| !sums.is_complete) {
+        let detail = "counting this user's records would read too much of the audit trail; choose a shorter period";
+        return Err(Problem::new(Code::TooLarge, detail));
+    }
     silent.extend(answers.iter().filter(|(_, sums)| !sums.is_complete).map(|(group, _)| group.0));
     let more = answers.values().any(|sums| sums.more);
     let mut groups = BTreeMap::<GroupKey, Group>::new();
@@ -304,6 +342,7 @@ pub(super) fn query_of(
         agent: keyed("agent", asked.agent.as_deref())?,
         tool: keyed("tool", asked.tool.as_deref().map(canonical).as_deref())?,
         verdict: asked.verdict.map(|verdict| verdict as u8),
+        observed: asked.observed,
         by,
         buckets,
         tokens: tenants.iter().map(|tenant| tenant.keys.keyed_id("unit", TOKENS).0).sorted().collect(),

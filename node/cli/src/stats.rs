@@ -45,12 +45,18 @@ pub struct StatsArgs {
     /// Count only decisions for this agent.
     #[arg(long)]
     agent: Option<String>,
+    /// Count only decisions for this user (`context.user`).
+    #[arg(long)]
+    user: Option<String>,
     /// Count only decisions for this tool or model.
     #[arg(long)]
     tool: Option<String>,
     /// Count only decisions with this verdict.
     #[arg(long, value_parser = one_of(Verdict::ALL, Verdict::as_str))]
     verdict: Option<Verdict>,
+    /// Count the verdicts that observe mode did not enforce, instead of the enforced ones.
+    #[arg(long)]
+    observed: bool,
     /// Count only decisions made in this home (a group of shards; see
     /// `nethical cluster home list`).
     #[arg(long)]
@@ -109,6 +115,8 @@ async fn count(args: StatsArgs, format: Format) -> anyhow::Result<()> {
         agent,
         tool,
         verdict,
+        user,
+        observed,
         home,
         since,
         until,
@@ -125,10 +133,30 @@ async fn count(args: StatsArgs, format: Format) -> anyhow::Result<()> {
     let from_ns = period.is_none().then_some(since.at_ns);
     let to_ns = until.map(|until| until.at_ns);
     let by = Some(by.iter().map(|by| by.as_str()).join(",")).filter(|by| !by.is_empty());
-    let names =
-        EntryQuery { tenant: tenant.clone(), agent: agent.clone(), tool: tool.clone(), ..EntryQuery::default() };
-    let query =
-        StatsQuery { tenant, home, agent, tool, verdict, from_ns, to_ns, period, timezone, by, step, sort, limit };
+    let names = EntryQuery {
+        tenant: tenant.clone(),
+        agent: agent.clone(),
+        tool: tool.clone(),
+        user: user.clone(),
+        ..EntryQuery::default()
+    };
+    let query = StatsQuery {
+        tenant,
+        home,
+        agent,
+        tool,
+        verdict,
+        user,
+        observed,
+        from_ns,
+        to_ns,
+        period,
+        timezone,
+        by,
+        step,
+        sort,
+        limit,
+    };
     if let Some(request) = privacy.request() {
         return privacy::run(&endpoint, query, request, format).await;
     }
@@ -137,6 +165,9 @@ async fn count(args: StatsArgs, format: Format) -> anyhow::Result<()> {
     format.print(&view, || print(&view))?;
     output::warn_of_lost(&view.lost_records);
     warn_of_unpriced(&view);
+    if observed {
+        remark("these verdicts were observed, not enforced");
+    }
     if view.total.decisions == 0 && view.total.spend.is_empty() && view.missing_partitions.is_empty() {
         warn_of_unknown_names(&endpoint.connect()?, &names).await;
     }

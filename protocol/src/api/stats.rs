@@ -25,8 +25,8 @@ operations! {
 
     /// Count a tenant's decisions with differential privacy.
     ///
-    /// The query parameters are the same as for `GET /v1/stats`, except that `agent`, `home`,
-    /// `step`, `sort` and `limit` are not supported. If given, `by` must be one of `verdict`,
+    /// The query parameters are the same as for `GET /v1/stats`, except that `agent`, `user`, `home`,
+    /// `observed`, `step`, `sort` and `limit` are not supported. If given, `by` must be one of `verdict`,
     /// `tool`, `model`, `rule` and `region`. The method is POST because each request is charged to
     /// the tenant's privacy budget.
     ExportNoisyStats: POST "/v1/stats" query: StatsQuery, body: Json NoiseRequest, -> NoisyStats,
@@ -105,6 +105,13 @@ pub struct StatsQuery {
     pub tool: Option<String>,
     /// Count only entries with this verdict.
     pub verdict: Option<Verdict>,
+    /// Count only entries of this user (`context.user`, verified or not) within the tenant. The query
+    /// fails with `too-large` if the period has too many of them.
+    pub user: Option<String>,
+    /// Count only decisions with a verdict that observe mode did not enforce. They are counted,
+    /// filtered and grouped by that verdict and its rules.
+    #[serde(skip_serializing_if = "is_default")]
+    pub observed: bool,
     /// Start of the period: a date, an RFC 3339 timestamp, or nanoseconds since 1970. By default,
     /// the period starts with the first entry.
     #[serde(rename = "from", deserialize_with = "crate::time::deserialize")]

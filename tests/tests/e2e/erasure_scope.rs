@@ -229,6 +229,14 @@ fn an_erasure_reports_what_it_erases_and_fails_if_nothing_matches() {
     let line = format!("audit erase --tenant clinic --person {PERSON}");
     let done = ok(&cluster, &line);
     assert_eq!([&done["state"], &done["records"], &done["mentions"]], [&json!("erased"), &json!(2), &json!(2)]);
+
+    // The user's leaves remain. Only the record that belongs to someone else still has the name.
+    let page = ok(&cluster, &format!("audit query --tenant clinic --user {PERSON} --kind decision"));
+    let entries = page["entries"].as_array().expect("entries");
+    let named = entries.iter().filter(|entry| entry["details"]["user"] == PERSON).count();
+    assert_eq!((entries.len(), named), (3, 1), "{page}");
+    assert_eq!(ok(&cluster, &format!("stats --tenant clinic --user {PERSON}"))["total"]["decisions"], 3);
+
     let again = ok(&cluster, &line);
     assert_eq!([&again["id"], &again["already_erased"], &again["records"]], [&done["id"], &json!(true), &json!(0)]);
 

@@ -25,6 +25,7 @@ use table::{Key, Table};
 pub mod files;
 pub mod query;
 pub mod table;
+mod user;
 
 /// Number of nanoseconds in an hour.
 pub const HOUR_NS: u64 = 3_600_000_000_000;

@@ -77,6 +77,8 @@ fn parameters_of_exact_counts_are_rejected() {
     let invalid = [
         StatsQuery { tenant: None, ..query() },
         StatsQuery { agent: Some("a".into()), ..query() },
+        StatsQuery { user: Some("u".into()), ..query() },
+        StatsQuery { observed: true, ..query() },
         StatsQuery { limit: Some(1), ..query() },
     ];
     assert!(invalid.iter().all(|query| check_query(query).is_err()));

@@ -149,6 +149,7 @@ impl Names {
                 decided
                     .rules
                     .iter()
+                    .chain(decided.observed.iter().flat_map(|observed| &observed.rules))
                     .filter_map(|hash| Some((*hash, bundles.as_ref()?.describe(*hash)?.id.to_string()))),
             );
         }

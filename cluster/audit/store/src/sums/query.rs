@@ -55,6 +55,8 @@ pub struct SumsQuery {
     pub tool: Option<Id>,
     /// If set, only decisions with this verdict are included.
     pub verdict: Option<u8>,
+    /// Includes only decisions with an observed verdict, and counts them by that verdict and its causes.
+    pub observed: bool,
     /// The properties to group rows by. Grouping by `Model` excludes all actions other than model
     /// calls.
     pub by: Vec<StatsBy>,
@@ -107,9 +109,9 @@ pub struct Totals {
 }
 
 impl Totals {
-    fn add_row(&mut self, key: &ArchivedKey, counts: &ArchivedCounts, unpriced: u64) {
+    fn add_row(&mut self, key: &ArchivedKey, verdict: u8, counts: &ArchivedCounts, unpriced: u64) {
         self.unpriced_tokens = self.unpriced_tokens.saturating_add(unpriced);
-        let decisions = &mut self.verdicts[usize::from(key.verdict).min(4)];
+        let decisions = &mut self.verdicts[usize::from(verdict).min(4)];
         *decisions = decisions.saturating_add(counts.decisions.to_native());
         self.approvals.iter_mut().zip(&counts.approvals).for_each(|(sum, count)| *sum += count.to_native());
         counts.spend.iter().for_each(|spent| add_spend(&mut self.spend, spent.0, spent.1.to_native()));
@@ -168,7 +170,8 @@ pub struct Grouped {
 }
 
 impl Grouped {
-    pub(super) fn new(query: SumsQuery) -> Self {
+    /// Creates an empty result.
+    pub fn new(query: SumsQuery) -> Self {
         Self { query, groups: BTreeMap::new(), totals: BTreeMap::new(), has_overflowed: false }
     }
 
@@ -190,15 +193,20 @@ impl Grouped {
             let total = totals.entry(tenant).or_default();
             for (key, counts) in of_tenant.iter().map(|row| (&row.0, &row.1)) {
                 *has_overflowed |= key.agent == Id::default();
+                let (counted, grounds) = match key.observed.as_ref() {
+                    _ if !query.observed => (key.verdict, &key.grounds),
+                    Some(observed) => (*observed, &key.observed_grounds),
+                    None => continue,
+                };
                 let is_wanted = query.agent.is_none_or(|agent| agent == key.agent)
                     && query.tool.is_none_or(|tool| tool == key.tool)
-                    && query.verdict.is_none_or(|verdict| verdict == key.verdict)
+                    && query.verdict.is_none_or(|verdict| verdict == counted)
                     && (!model || key.kind == ActionKind::ModelCall as u8);
                 if !is_wanted {
                     continue;
                 }
                 let unpriced = unpriced_tokens(query, key, counts);
-                total.add_row(key, counts, unpriced);
+                total.add_row(key, counted, counts, unpriced);
                 let agent = pick(agent, key.agent);
                 let tool = pick(tool || model, key.tool);
                 let region = pick(region, key.region);
@@ -207,23 +215,23 @@ impl Grouped {
                     agent,
                     tool,
                     region,
-                    verdict: if verdict { key.verdict } else { 0 },
+                    verdict: if verdict { counted } else { 0 },
                     hour,
                     ..GroupKey::default()
                 };
                 split_by_taxonomy(group, key, &query.by, &mut split);
                 for &group in &split {
-                    if !rule || key.grounds.is_empty() {
-                        groups.entry(group).or_default().add_row(key, counts, unpriced);
+                    if !rule || grounds.is_empty() {
+                        groups.entry(group).or_default().add_row(key, counted, counts, unpriced);
                         continue;
                     }
                     for ground in
-                        key.grounds.iter().filter_map(|ground| rkyv::deserialize::<VerdictCause, Error>(ground).ok())
+                        grounds.iter().filter_map(|ground| rkyv::deserialize::<VerdictCause, Error>(ground).ok())
                     {
                         groups
                             .entry(GroupKey { ground: Some(ground), ..group })
                             .or_default()
-                            .add_row(key, counts, unpriced);
+                            .add_row(key, counted, counts, unpriced);
                     }
                 }
             }

@@ -47,6 +47,9 @@ pub struct Key {
     /// Position in `Verdict::ALL`.
     pub verdict: u8,
     pub grounds: Vec<VerdictCause>,
+    /// The verdict that observe mode did not enforce.
+    pub observed: Option<u8>,
+    pub observed_grounds: Vec<VerdictCause>,
     /// The distinct classifications of the findings, sorted.
     pub classifications: Vec<Classification>,
 }
@@ -64,23 +67,12 @@ impl Key {
         }
         let LeafEvent::Decision(decided) = &leaf.event else { return None };
         let is_by_policy = decided.is_allowed() || decided.policy_verdict >= 2;
-        let rules = decided.rules.iter().filter(|_| is_by_policy).map(|rule| VerdictCause::Rule(*rule));
-        let others =
-            decided.reasons.iter().filter(|_| !decided.is_allowed()).filter_map(|(kind, number)| match *kind {
-                reason::QUOTA_EXCEEDED | reason::COST_ABOVE_CAP | reason::COUNTERS_FULL | reason::UNPRICED => {
-                    Some(VerdictCause::Limit(*number as u32))
-                }
-                reason::AGENT_STATE | reason::AGENT_HOLD | reason::HOLD | reason::AUTOMATIC_HOLD => {
-                    Some(VerdictCause::Hold)
-                }
-                reason::RESERVATIONS_FULL | reason::APPROVALS_FULL | reason::SESSION_EVICTED => {
-                    Some(VerdictCause::Other)
-                }
-                _ => None,
-            });
-        let mut grounds: Vec<VerdictCause> = rules.chain(others).collect();
-        grounds.sort_unstable();
-        grounds.dedup();
+        let grounds = causes(decided.verdict, is_by_policy, &decided.rules, &decided.reasons);
+        let observed_grounds = decided.observed.as_ref().map_or_else(Vec::new, |observed| {
+            let is_denied_by_policy =
+                observed.reasons.iter().any(|(kind, verdict)| *kind == reason::POLICY && *verdict >= 2);
+            causes(observed.verdict, observed.verdict < 2 || is_denied_by_policy, &observed.rules, &observed.reasons)
+        });
 
         let mut classifications: Vec<Classification> =
             decided.detections.iter().filter_map(|(number, _)| taxonomy::of_detection(*number)).collect();
@@ -100,8 +92,27 @@ impl Key {
             verdict: decided.verdict,
             grounds,
             classifications,
+            observed: decided.observed.as_ref().map(|observed| observed.verdict),
+            observed_grounds,
         })
     }
+}
+
+/// Returns the distinct causes of a verdict, sorted. The rules count only if `is_by_policy` is set.
+fn causes(verdict: u8, is_by_policy: bool, rules: &[[u8; 8]], reasons: &[(u8, u64)]) -> Vec<VerdictCause> {
+    let rules = rules.iter().filter(|_| is_by_policy).map(|rule| VerdictCause::Rule(*rule));
+    let others = reasons.iter().filter(|_| verdict >= 2).filter_map(|(kind, number)| match *kind {
+        reason::QUOTA_EXCEEDED | reason::COST_ABOVE_CAP | reason::COUNTERS_FULL | reason::UNPRICED => {
+            Some(VerdictCause::Limit(*number as u32))
+        }
+        reason::AGENT_STATE | reason::AGENT_HOLD | reason::HOLD | reason::AUTOMATIC_HOLD => Some(VerdictCause::Hold),
+        reason::RESERVATIONS_FULL | reason::APPROVALS_FULL | reason::SESSION_EVICTED => Some(VerdictCause::Other),
+        _ => None,
+    });
+    let mut grounds: Vec<VerdictCause> = rules.chain(others).collect();
+    grounds.sort_unstable();
+    grounds.dedup();
+    grounds
 }
 
 /// The values that are aggregated under one key.
@@ -225,7 +236,13 @@ impl Table {
             *of_tenant += 1;
             if *of_tenant > ROWS_MAX.0 || self.rows.len() >= ROWS_MAX.1 {
                 self.has_overflowed = true;
-                key = Key { tenant: key.tenant, kind: key.kind, verdict: key.verdict, ..Key::default() };
+                key = Key {
+                    tenant: key.tenant,
+                    kind: key.kind,
+                    verdict: key.verdict,
+                    observed: key.observed,
+                    ..Key::default()
+                };
             }
         }
         self.rows.entry(key).or_default()

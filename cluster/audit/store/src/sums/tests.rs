@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use nethical_analysis::detect;
 use nethical_audit::leaf::{
-    ApprovalLeaf, DecisionLeaf, LeafEvent, LeafV1, RepeatedDenialsLeaf, ReservationLeaf, reason,
+    ApprovalLeaf, DecisionLeaf, LeafEvent, LeafV1, ObservedLeaf, RepeatedDenialsLeaf, ReservationLeaf, reason,
 };
 use nethical_env::clock::RealClock;
 use nethical_env::{Disk, InlinePool};
@@ -15,8 +15,9 @@ use nethical_protocol::ids::{GroupId, KeyedId, LogId};
 use nethical_protocol::taxonomy::{Category, OwaspId};
 
 use super::query::{Buckets, SumsQuery};
+use super::table::VerdictCause;
 use super::{HOUR_NS, files};
-use crate::AuditStore;
+use crate::{AuditStore, IndexCache};
 
 const LOG: LogId = LogId { group: GroupId(7), era: 1 };
 const TENANT: KeyedId = KeyedId([1; 16]);
@@ -192,6 +193,45 @@ async fn aggregates_match_a_naive_count_before_and_after_reopening() {
         traffic.assert_counted(&store, "after opening").await;
         traffic.write(&store, size).await;
         traffic.assert_counted(&store, "after writing").await;
+    }
+}
+
+#[tokio::test]
+async fn the_counts_of_a_user_include_settlements_approvals_and_repeated_denials() {
+    let traffic = Traffic::generate();
+    let store = open(&Arc::new(MemoryDisk::new())).await;
+    traffic.write(&store, traffic.0.len()).await;
+    while !store.advance_sums(&InlinePool).await.expect("it sums up") {}
+
+    let hours = (FIRST_HOUR + 7, FIRST_HOUR + 70);
+    let query = SumsQuery { hours, tenants: vec![TENANT.0], buckets: Buckets::Hourly, ..SumsQuery::default() };
+    let of_agent = SumsQuery { agent: Some(agent_of(2).0), ..query.clone() };
+    let expected = store.query_sums(&InlinePool, of_agent).await.expect("it answers").groups;
+    let cache = IndexCache::new(1 << 20);
+    let found = store.query_user_sums(&InlinePool, &cache, user_of(2), query).await.expect("it answers");
+    assert!(!expected.is_empty());
+    assert_eq!(found.expect("few records").groups, expected);
+}
+
+#[tokio::test]
+async fn observed_verdicts_are_counted_apart_from_enforced_ones() {
+    let blocked = ObservedLeaf { verdict: 3, rules: vec![[7; 8]], reasons: vec![(reason::POLICY, 3)] };
+    let mut traffic = Traffic::default();
+    for observed in [None, Some(blocked)] {
+        let decided = DecisionLeaf { tenant: TENANT, agent: agent_of(0), observed, ..DecisionLeaf::default() };
+        traffic.push(0, 0, LeafEvent::Decision(Box::new(decided)), Count::default());
+    }
+    let store = open(&Arc::new(MemoryDisk::new())).await;
+    traffic.write(&store, 2).await;
+    while !store.advance_sums(&InlinePool).await.expect("it sums up") {}
+
+    let rule = Some(VerdictCause::Rule([7; 8]));
+    for (observed, expected) in [(false, (None, [2, 0, 0, 0, 0])), (true, (rule, [0, 0, 0, 1, 0]))] {
+        let by = vec![StatsBy::Rule];
+        let query = SumsQuery { hours: (0, u64::MAX), tenants: vec![TENANT.0], by, observed, ..SumsQuery::default() };
+        let groups = store.query_sums(&InlinePool, query).await.expect("it answers").groups;
+        let rows: Vec<_> = groups.iter().map(|(key, totals)| (key.ground, totals.verdicts)).collect();
+        assert_eq!(rows, [expected]);
     }
 }
 
