@@ -33,6 +33,8 @@ pub struct BodyFacts {
     /// The person whom the body concerns. This is usually `None`, and always `None` for a body that
     /// has been deleted.
     pub person: Option<KeyedId>,
+    /// The user of the audit record, or [`KeyedId::NONE`].
+    pub user: KeyedId,
     /// The retention class of the audit record.
     pub class: RetentionClass,
     /// Log time of the audit record, in nanoseconds since the Unix epoch.
@@ -113,8 +115,7 @@ impl LegalHold {
     /// less than one grace period after `earlier` was lifted.
     fn may_continue(&self, earlier: &Self) -> bool {
         let may_overlap = match (self.fact.scope, earlier.fact.scope) {
-            (LegalScope::Agent(own), LegalScope::Agent(other))
-            | (LegalScope::Person(own), LegalScope::Person(other)) => own == other,
+            (LegalScope::Agent(own), LegalScope::Agent(other)) => own == other,
             _ => true,
         };
         let is_in_time = self.since_ns < earlier.until_ns.saturating_add(grace_ns());
@@ -128,7 +129,7 @@ impl LegalHold {
             && match scope {
                 LegalScope::Tenant => true,
                 LegalScope::Agent(agent) => body.agent == agent,
-                LegalScope::Person(person) => body.person == Some(person),
+                LegalScope::Person(person, user) => body.person == Some(person) || body.user == user,
             }
     }
 }

@@ -423,7 +423,7 @@ pub(crate) fn hold_of(known: &Tenant, spec: LegalHoldSpec) -> Result<LegalHoldV1
     let scope = match (agent.as_str(), person.as_str()) {
         ("", "") => LegalScope::Tenant,
         (agent, "") => LegalScope::Agent(keys.keyed_id("agent", agent)),
-        (_, person) => LegalScope::Person(keys.keyed_id("person", person)),
+        (_, person) => LegalScope::Person(keys.keyed_id("person", person), keys.keyed_id("user", person)),
     };
     Ok(LegalHoldV1 { tenant, scope, from_ns, to_ns, reason, by, at_ns: 0 })
 }

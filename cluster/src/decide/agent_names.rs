@@ -68,7 +68,7 @@ impl NameOrigin {
     /// Returns the retention attributes that determine whether the name may still be read.
     pub fn facts(self, key: &AgentKey) -> BodyFacts {
         let AgentKey { tenant, agent, .. } = *key;
-        BodyFacts { tenant, agent, person: None, class: self.class, at_ns: self.at_ns }
+        BodyFacts { tenant, agent, person: None, user: KeyedId::NONE, class: self.class, at_ns: self.at_ns }
     }
 }
 

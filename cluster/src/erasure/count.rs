@@ -1,7 +1,7 @@
 //! Counts the audit records that an erasure covers, on the leader of each partition.
 //!
 //! The unencrypted header of a body contains the keyed id of its person, so no body is decrypted.
-//! The search index does not contain people. Counting a person's records therefore scans the
+//! The search index does not contain data subjects. Counting a person's records therefore scans the
 //! tenant's records, newest first, up to a limit on time and records.
 
 use std::sync::Arc;
@@ -67,10 +67,11 @@ async fn count(
         let Some(Ok(page)) = searched else { break };
 
         for hit in &page.hits {
-            if selection.person.is_some_and(|person| person_of(&hit.body) != Some(person)) {
+            let Ok(leaf) = LeafV1::decode(&hit.leaf) else { return count };
+            let is_user = selection.or_user == Some(leaf.event.user());
+            if !is_user && selection.person.is_some_and(|person| person_of(&hit.body) != Some(person)) {
                 continue;
             }
-            let Ok(leaf) = LeafV1::decode(&hit.leaf) else { return count };
             match body::sealed_for(&hit.body) {
                 Some(sealed_for) if has_keys(replica, &leaf, sealed_for) => count.records += 1,
                 None if body::dropped(&hit.body).is_none() => {}

@@ -119,7 +119,7 @@ fn view_of(
 ) -> LegalHoldView {
     let subject = match hold.scope {
         LegalScope::Tenant => None,
-        LegalScope::Agent(id) | LegalScope::Person(id) => Some(id.to_string()),
+        LegalScope::Agent(id) | LegalScope::Person(id, _) => Some(id.to_string()),
     };
     LegalHoldView {
         id: id.0,

@@ -54,6 +54,7 @@ pub(super) async fn search(erasure: &Erasure, tenant: &Tenant, subject: KeyedId,
         if let BodyV1::Decision { action, .. } | BodyV1::Charge { action, .. } = &body {
             is_user = action.user == name;
             mentions.names.insert(agent, action.agent.clone());
+            mentions.names.insert(tenant.keys.keyed_id("person", &action.user), action.user.clone());
             if let Ok(Some(person)) = person_in(action) {
                 mentions.names.insert(tenant.keys.keyed_id("person", &person), person);
             }

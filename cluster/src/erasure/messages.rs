@@ -95,6 +95,8 @@ message! {
         pub filter: Filter,
         /// If set, the record's body must concern this person.
         pub person: Option<KeyedId>,
+        /// If set, a record with this user is selected even if it does not concern `person`.
+        pub or_user: Option<KeyedId>,
     }
 
     /// The number of records with a body in a [`SelectionV1`].

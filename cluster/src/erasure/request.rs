@@ -67,9 +67,14 @@ pub(super) async fn erase_subject(
     )
     .await;
 
-    let is_unrelated = |count: &RecordCountV1| count.is_complete && count.records == 0;
+    // Between two people, a search that reached its limit is accepted. Otherwise one legal hold in a
+    // long audit trail would prevent the erasure of every other person.
+    let accepts_partial = order.is_person && survey.silent.is_empty();
+    let is_unrelated = |hold: &LegalHoldV1, count: &RecordCountV1| {
+        count.records == 0 && (count.is_complete || (accepts_partial && matches!(hold.scope, LegalScope::Person(..))))
+    };
     order.unrelated_holds =
-        survey.holds.iter().filter(|(_, _, count)| is_unrelated(count)).map(|(id, ..)| *id).collect();
+        survey.holds.iter().filter(|(_, hold, count)| is_unrelated(hold, count)).map(|(id, ..)| *id).collect();
     mentions.names.insert(order.subject, name.clone());
     let preview = ErasureView {
         kind: kind.to_owned(),
@@ -129,7 +134,8 @@ pub(super) async fn delete_tenant(
 /// is `None`.
 async fn survey(erasure: &Erasure, tenant: &Tenant, order: Option<&ErasureV1>) -> Survey {
     let view = erasure.rules.view();
-    let mut erased = SelectionV1 { filter: Filter { tenant: Some(tenant.id), ..Filter::default() }, person: None };
+    let mut erased =
+        SelectionV1 { filter: Filter { tenant: Some(tenant.id), ..Filter::default() }, person: None, or_user: None };
     match order {
         Some(order) if order.is_person => erased.person = Some(order.subject),
         Some(order) => erased.filter.agent = Some(order.subject),
@@ -177,7 +183,8 @@ pub(super) async fn legal_hold_warning(erasure: &Erasure, tenant: &Tenant, hold:
     if matches!(hold.scope, LegalScope::Tenant) {
         return None;
     }
-    let all = SelectionV1 { filter: Filter { tenant: Some(tenant.id), ..Filter::default() }, person: None };
+    let all =
+        SelectionV1 { filter: Filter { tenant: Some(tenant.id), ..Filter::default() }, person: None, or_user: None };
     let selections = vec![covered_by(hold, all)];
     let groups = erasure.rules.view().partitions_with_records(&erasure.topology.now(), &tenant.spec.tenant);
     let request = |group: &GroupId| (*group, CountRecordsRequestV1 { group: *group, selections: selections.clone() });
@@ -198,7 +205,14 @@ fn covered_by(hold: &LegalHoldV1, mut selection: SelectionV1) -> SelectionV1 {
     match hold.scope {
         LegalScope::Tenant => {}
         LegalScope::Agent(agent) => selection.filter.agent = Some(agent),
-        LegalScope::Person(person) => selection.person = Some(person),
+        LegalScope::Person(person, user) => match selection.person {
+            None => {
+                selection.person = Some(person);
+                selection.or_user = Some(user);
+            }
+            Some(erased) if erased == person => {}
+            Some(_) => selection.filter.user = Some(user),
+        },
     }
     selection.filter.from_ns = (hold.from_ns != 0).then_some(hold.from_ns);
     selection.filter.to_ns = (hold.to_ns != 0).then_some(hold.to_ns);
@@ -229,7 +243,7 @@ async fn preview(
     for (id, hold, count) in blocking {
         let name = match hold.scope {
             LegalScope::Tenant => hold.tenant.clone(),
-            LegalScope::Agent(held) | LegalScope::Person(held) => {
+            LegalScope::Agent(held) | LegalScope::Person(held, _) => {
                 names.get(&held).or_else(|| agents.get(&held)).cloned().unwrap_or_else(|| held.to_string())
             }
         };

@@ -44,11 +44,12 @@ impl LegalHoldV1 {
     /// Returns `true` if the erasure could remove records that this hold, whose id is `id`, covers.
     /// The control group does not know which people an agent's records are about. A hold on an agent
     /// therefore conflicts with the erasure of a person, and a hold on a person with the erasure of
-    /// an agent, unless the erasure lists the hold as unrelated.
+    /// an agent or another person, unless the erasure lists the hold as unrelated.
     pub fn blocks(&self, id: ControlRevision, erasure: &ErasureV1) -> bool {
         let is_in_scope = match (self.scope, erasure.is_person) {
             (LegalScope::Tenant, _) => true,
-            (LegalScope::Agent(held), false) | (LegalScope::Person(held), true) => held == erasure.subject,
+            (LegalScope::Agent(held), false) => held == erasure.subject,
+            (LegalScope::Person(held, _), true) if held == erasure.subject => true,
             _ => !erasure.unrelated_holds.contains(&id),
         };
         self.tenant == erasure.tenant && is_in_scope
@@ -145,7 +146,7 @@ fn words(scope: LegalScope) -> String {
     match scope {
         LegalScope::Tenant => "all records".to_owned(),
         LegalScope::Agent(id) => format!("agent {id}"),
-        LegalScope::Person(id) => format!("person {id}"),
+        LegalScope::Person(id, _) => format!("person {id}"),
     }
 }
 

@@ -69,9 +69,9 @@ fn an_erasure_that_an_active_hold_may_cover_is_refused_and_the_error_names_the_h
 
     submit(&mut state, lift(id)).expect("lifted");
     assert!(submit(&mut state, erase(1, false)).is_ok());
-    submit(&mut state, hold(LegalScope::Person(subject(3)))).expect("it stands");
+    submit(&mut state, hold(LegalScope::Person(subject(3), subject(9)))).expect("it stands");
     assert!(submit(&mut state, erase(3, true)).is_err());
-    assert!(submit(&mut state, erase(4, true)).is_ok(), "another person");
+    assert!(submit(&mut state, erase(4, true)).is_err(), "the held person may be the user of these records");
     assert!(submit(&mut state, erase(1, false)).is_err(), "the agent may have spoken of the person");
     submit(&mut state, hold(LegalScope::Tenant)).expect("it stands");
     assert!(submit(&mut state, erase(4, true)).is_err());
@@ -84,7 +84,7 @@ fn an_erasure_passes_only_the_holds_on_the_other_kind_of_subject_that_it_lists_a
         let unrelated_holds = ids.iter().copied().map(ControlRevision).collect();
         ControlCommandV1::Erase(ErasureV1 { unrelated_holds, ..erasure })
     };
-    for scope in [LegalScope::Tenant, LegalScope::Person(subject(3))] {
+    for scope in [LegalScope::Tenant, LegalScope::Person(subject(3), subject(9))] {
         let mut state = control();
         let id = submit(&mut state, hold(scope)).expect("it stands");
         assert!(submit(&mut state, despite(&[id])).is_err(), "{scope:?}");
@@ -122,7 +122,7 @@ fn the_number_of_active_legal_holds_is_limited() {
 #[test]
 fn lifted_holds_are_listed_until_the_horizon_and_active_holds_indefinitely() {
     let mut state = control();
-    let standing = submit(&mut state, hold(LegalScope::Person(subject(1)))).expect("it stands");
+    let standing = submit(&mut state, hold(LegalScope::Person(subject(1), subject(9)))).expect("it stands");
     let mut last = 0;
     for _ in 0..5_000 {
         last = submit(&mut state, hold(LegalScope::Tenant)).expect("there is capacity");

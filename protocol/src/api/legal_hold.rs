@@ -45,7 +45,7 @@ pub struct LegalHoldRequest {
     /// Cover only the records of this agent.
     pub agent: Option<String>,
     /// Cover only the records about this person, as identified by an action's
-    /// `context.data_subject`, or else its `context.user`. Cannot be combined with `agent`.
+    /// `context.data_subject` or `context.user`. Cannot be combined with `agent`.
     pub person: Option<String>,
     /// Start of the covered period, inclusive: a date, an RFC 3339 timestamp, or nanoseconds since
     /// 1970.

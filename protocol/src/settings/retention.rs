@@ -235,7 +235,7 @@ pub struct LegalHoldSpec {
     /// Limits the hold to one agent of the tenant. Empty if the hold has another scope.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub agent: String,
-    /// Limits the hold to one person, as named in an action's `context.data_subject`, or else its
+    /// Limits the hold to one person, as named in an action's `context.data_subject` or
     /// `context.user`. If both `agent` and `person` are empty, the hold covers the whole tenant.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub person: String,
@@ -293,8 +293,9 @@ pub enum LegalScope {
     Tenant,
     /// Records of an agent's actions.
     Agent(KeyedId),
-    /// Records about a person.
-    Person(KeyedId),
+    /// Records that have a person as their data subject or user. The fields are the person's keyed
+    /// ids in these two roles.
+    Person(KeyedId, KeyedId),
 }
 
 impl LegalScope {
@@ -303,7 +304,7 @@ impl LegalScope {
         match self {
             Self::Tenant => "tenant",
             Self::Agent(_) => "agent",
-            Self::Person(_) => "person",
+            Self::Person(..) => "person",
         }
     }
 }

@@ -257,7 +257,7 @@ fn a_forged_pseudonym_does_not_attach_a_record_to_a_person() {
 }
 
 #[test]
-fn only_a_legal_hold_on_an_agent_with_records_of_a_person_blocks_that_persons_erasure() {
+fn only_a_legal_hold_that_covers_records_of_a_person_blocks_that_persons_erasure() {
     let cluster = Cluster::start_one_node().expect("a cluster");
     act(&cluster, "nurse", "find", "chart", &json!({ "user": PERSON }));
     act(&cluster, "porter", "find", "bed", &json!({ "user": "ives" }));
@@ -269,6 +269,12 @@ fn only_a_legal_hold_on_an_agent_with_records_of_a_person_blocks_that_persons_er
     let forced = json!({ "tenant": "clinic", "person": "ives", "allow_unmatched": true });
     let (status, problem) = post(&cluster, 1, "/v1/audit/erasures", &forced);
     assert!(status == 409 && says(&problem, "agent porter"), "{problem}");
+
+    act(&cluster, "nurse", "find", "chart", &json!({ "user": "clerk", "data_subject": "noor" }));
+    let hold = ok(&cluster, "audit legal-hold set --tenant clinic --person clerk");
+    assert!(hold["warning"].is_null(), "{hold}");
+    let (status, problem) = erase(&cluster, "noor", false);
+    assert!(status == 409 && says(&problem, "person clerk"), "{problem}");
 
     assert_eq!(erase(&cluster, PERSON, false).1["records"], 1);
 }

@@ -17,7 +17,7 @@ pub fn facts_of(leaf: &LeafV1, sealed_for: Option<BodyKeyIds>) -> Option<BodyFac
     let person = sealed_for?.person.map(|(person, _)| person);
     let class = retention::class_of(&leaf.event)?;
     let (_, tenant, agent) = leaf.event.agent()?;
-    Some(BodyFacts { tenant, agent, person, class, at_ns: leaf.now_ns })
+    Some(BodyFacts { tenant, agent, person, user: leaf.event.user(), class, at_ns: leaf.now_ns })
 }
 
 /// Returns `true` if, according to `ledger`, the record's body has expired and must no longer be

@@ -12,7 +12,7 @@ const SECOND_NS: u64 = 1_000_000_000;
 const HOUR_NS: u64 = 3_600 * SECOND_NS;
 
 fn body(class: RetentionClass, at_ns: u64) -> BodyFacts {
-    BodyFacts { tenant: T, agent: A, person: None, class, at_ns }
+    BodyFacts { tenant: T, agent: A, person: None, user: KeyedId::NONE, class, at_ns }
 }
 
 fn routine(at_h: u64) -> BodyFacts {
@@ -88,11 +88,12 @@ fn a_legal_hold_protects_the_bodies_in_its_scope_until_it_is_lifted() {
     let about = BodyFacts { person: Some(P), ..routine(5) };
     let in_time = LegalHoldFact { from_ns: 5 * HOUR_NS, to_ns: 6 * HOUR_NS, ..on(LegalScope::Agent(A)) };
     retention.hold(ControlRevision(3), in_time, 7 * HOUR_NS);
-    retention.hold(ControlRevision(4), on(LegalScope::Person(P)), 7 * HOUR_NS);
+    retention.hold(ControlRevision(4), on(LegalScope::Person(P, P)), 7 * HOUR_NS);
     assert_eq!(state_at(&retention, &routine(5), 100), (false, false));
     assert_eq!(state_at(&retention, &routine(6), 100), (true, true), "after the hold's time range");
     assert_eq!(state_at(&retention, &BodyFacts { agent: P, ..routine(5) }, 100), (true, true), "another agent's");
     assert_eq!(state_at(&retention, &BodyFacts { agent: P, ..about }, 100), (false, false));
+    assert_eq!(state_at(&retention, &BodyFacts { user: P, ..routine(6) }, 100), (false, false), "only the user");
     retention.lift(ControlRevision(3), 100 * HOUR_NS);
     assert_eq!(state_at(&retention, &routine(5), 100), (true, false), "expires immediately, but is not dropped early");
     assert_eq!(state_at(&retention, &routine(5), 101), (true, true));
@@ -160,7 +161,8 @@ proptest! {
                 Step::Set(hours) => retention.set(T, ages(hours), now_ns),
                 Step::Hold(scope) => {
                     revision += 1;
-                    let scope = [LegalScope::Tenant, LegalScope::Agent(A), LegalScope::Person(P)][usize::from(scope)];
+                    let scopes = [LegalScope::Tenant, LegalScope::Agent(A), LegalScope::Person(P, P)];
+                    let scope = scopes[usize::from(scope)];
                     let is_open = of_person.at_ns <= now_ns && !retention.is_expired(&of_person, now_ns);
                     retention.hold(ControlRevision(revision), on(scope), now_ns);
                     if is_open && kept_by.is_none() {
@@ -201,7 +203,7 @@ proptest! {
     fn discarding_lifted_holds_does_not_change_the_state_of_any_body(
         steps in prop::collection::vec((0..4u64, 0..8usize), 1..40),
     ) {
-        let scopes = [LegalScope::Tenant, LegalScope::Agent(A), LegalScope::Agent(P), LegalScope::Person(P)];
+        let scopes = [LegalScope::Tenant, LegalScope::Agent(A), LegalScope::Agent(P), LegalScope::Person(P, P)];
         let mut retention = Retention::default();
         let mut standing = Vec::new();
         let mut now_ns = 0;

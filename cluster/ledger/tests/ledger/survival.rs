@@ -120,7 +120,8 @@ fn any_change(now_ns: u64, from: u64, effect: HoldEffect, who: u8, how: u8, much
 fn any_retention(from: u64, who: u8, much: u16) -> ControlFact {
     let tenant = id("t");
     let before = ControlRevision(from.saturating_sub(u64::from(who % 4)));
-    let scope = [LegalScope::Tenant, LegalScope::Agent(id("a")), LegalScope::Person(id("p"))][usize::from(who % 3)];
+    let scope =
+        [LegalScope::Tenant, LegalScope::Agent(id("a")), LegalScope::Person(id("p"), id("u"))][usize::from(who % 3)];
     match who / 3 % 3 {
         0 => {
             let ages = RetentionAges { routine: Age::seconds(u64::from(much)), ..RetentionAges::default() };
