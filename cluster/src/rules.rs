@@ -681,6 +681,7 @@ impl EventV1 {
                     HoldScope::Region { region, .. } => format!("region {region}"),
                     HoldScope::Cohort { cohort, .. } => format!("cohort {cohort}"),
                     HoldScope::Session { .. } | HoldScope::Agent { .. } => "one session".to_owned(),
+                    HoldScope::User { .. } => "one user".to_owned(),
                     HoldScope::Tenant { .. } | HoldScope::All => "all agents".to_owned(),
                 };
                 let until = if spec.ttl_s == 0 {

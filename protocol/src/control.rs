@@ -207,6 +207,13 @@ pub enum HoldScope {
         /// Name of the session, as specified in the agents' requests.
         session: String,
     },
+    /// Applies to the actions of a tenant's agents for one user, whether or not the user is verified.
+    User {
+        /// Name of the tenant.
+        tenant: String,
+        /// Id of the user, as specified in `context.user`.
+        user: String,
+    },
     /// Applies to all actions in a region. If an action does not specify a region, the region of
     /// the node that leads the agent's partition is used.
     Region {
@@ -228,6 +235,7 @@ impl HoldScope {
             | Self::Tool { tenant, .. }
             | Self::Tenant { tenant }
             | Self::Session { tenant, .. }
+            | Self::User { tenant, .. }
             | Self::Region { tenant, .. } => Some(tenant.as_str()).filter(|tenant| !tenant.is_empty()),
         }
     }
@@ -241,6 +249,7 @@ impl HoldScope {
             Self::Cohort { cohort, .. } => Some(("cohort", cohort.as_str())),
             Self::Tool { tool, .. } => Some(("tool", tool.as_str())),
             Self::Session { session, .. } => Some(("session", session.as_str())),
+            Self::User { user, .. } => Some(("user", user.as_str())),
             Self::Region { region, .. } => Some(("region", region.as_str())),
         }
     }
@@ -415,6 +424,8 @@ pub struct HoldFact {
     pub until_ns: u64,
     /// The session, or [`KeyedId::NONE`] for all sessions.
     pub session: KeyedId,
+    /// The user, or [`KeyedId::NONE`] for all users.
+    pub user: KeyedId,
     /// The region (see `hold::region_id` in the ledger), or [`KeyedId::NONE`] for all regions.
     pub region: KeyedId,
 }

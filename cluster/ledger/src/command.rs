@@ -379,8 +379,10 @@ pub struct DecideV1 {
     /// in effect when the command is applied, `also` may be incomplete, so the command is rejected
     /// as stale. The same happens if an always-allow grant has been removed since this revision.
     pub patterns_rev: ControlRevision,
-    /// Keyed id of the user on whose behalf the agent acts, or [`KeyedId::NONE`].
+    /// Keyed id of the verified user on whose behalf the agent acts, or [`KeyedId::NONE`].
     pub user: KeyedId,
+    /// Keyed id of the user even if it is unverified, for holds and audit queries.
+    pub named_user: KeyedId,
     /// Keyed id of the region that the client specified, or otherwise of the node's region.
     pub region: KeyedId,
     /// Keyed id of the resource, or [`KeyedId::NONE`] if the action has none.

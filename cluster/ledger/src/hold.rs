@@ -16,9 +16,9 @@ use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::settings::quarantine::HoldEffect;
 use nethical_protocol::sha256::Sha256;
 
-/// The tenant, cohort, tool, session and region that a hold applies to. [`KeyedId::NONE`] is a
-/// wildcard.
-type Scope = [KeyedId; 5];
+/// The tenant, cohort, tool, session, user and region that a hold applies to. [`KeyedId::NONE`] is
+/// a wildcard.
+type Scope = [KeyedId; 6];
 /// Position of the tool in a [`Scope`].
 const TOOL: usize = 2;
 
@@ -36,6 +36,8 @@ pub struct HoldTarget<'a> {
     pub also: &'a [KeyedId],
     /// Keyed id of the session, or [`KeyedId::NONE`] if the action has none.
     pub session: KeyedId,
+    /// Keyed id of the user, verified or not, or [`KeyedId::NONE`] if the action has none.
+    pub user: KeyedId,
     /// Id of the region, as returned by [`region_id`].
     pub region: KeyedId,
 }
@@ -49,7 +51,7 @@ pub struct ClusterHolds {
     by_scope: BTreeMap<Scope, Vec<ControlRevision>>,
     /// The number of scopes of each shape, where a shape records which fields are not wildcards.
     /// This index is derived from `by_scope`.
-    shapes: BTreeMap<[bool; 5], usize>,
+    shapes: BTreeMap<[bool; 6], usize>,
 }
 
 impl ClusterHolds {
@@ -94,7 +96,7 @@ impl ClusterHolds {
             // The tool's other names matter only for holds that specify a tool.
             let also = if shape[TOOL] { held.also } else { &[] };
             for tool in also.iter().chain([&held.tool]) {
-                let parts = [held.tenant, held.cohort, *tool, held.session, held.region];
+                let parts = [held.tenant, held.cohort, *tool, held.session, held.user, held.region];
                 // If the action lacks a field, it matches only scopes that have a wildcard in that
                 // field.
                 let Some(scope) = scope_in(shape, &parts) else { continue };
@@ -135,15 +137,15 @@ pub fn region_id(name: &str) -> KeyedId {
 }
 
 fn scope_of(fact: &HoldFact) -> Scope {
-    [fact.tenant, fact.cohort, fact.tool, fact.session, fact.region]
+    [fact.tenant, fact.cohort, fact.tool, fact.session, fact.user, fact.region]
 }
 
-fn shape_of(scope: &Scope) -> [bool; 5] {
+fn shape_of(scope: &Scope) -> [bool; 6] {
     scope.map(|part| !part.is_none())
 }
 
-fn scope_in(shape: &[bool; 5], parts: &Scope) -> Option<Scope> {
-    let mut scope = [KeyedId::NONE; 5];
+fn scope_in(shape: &[bool; 6], parts: &Scope) -> Option<Scope> {
+    let mut scope = [KeyedId::NONE; 6];
     for ((slot, is_named), part) in scope.iter_mut().zip(shape).zip(parts) {
         if *is_named {
             *slot = Some(*part).filter(|part| !part.is_none())?;
@@ -162,6 +164,7 @@ mod tests {
 
     fn order(revision: u64, [tenant, cohort, tool, session, region]: [u8; 5]) -> HoldFact {
         HoldFact {
+            user: KeyedId::NONE,
             id: ControlRevision(revision),
             tenant: id(tenant),
             cohort: id(cohort),
@@ -177,7 +180,10 @@ mod tests {
     fn found(holds: &ClusterHolds, action: [u8; 5]) -> Vec<u64> {
         let [tenant, cohort, tool, session, region] = action.map(id);
         let mut ids = Vec::new();
-        holds.matching(HoldTarget { tenant, cohort, tool, also: &[], session, region }, |id, _| ids.push(id.0));
+        holds
+            .matching(HoldTarget { tenant, cohort, tool, also: &[], session, user: KeyedId::NONE, region }, |id, _| {
+                ids.push(id.0)
+            });
         ids.sort_unstable();
         ids
     }
@@ -191,7 +197,8 @@ mod tests {
             holds.lift(ControlRevision(lifted));
         }
         for action in (0..243).map(every) {
-            let parts = action.map(id);
+            let [tenant, cohort, tool, session, region] = action.map(id);
+            let parts = [tenant, cohort, tool, session, KeyedId::NONE, region];
             let fits =
                 |order: &HoldFact| scope_of(order).iter().zip(parts).all(|(part, of)| part.is_none() || *part == of);
             let scanned: Vec<u64> = holds.iter().filter(|order| fits(order)).map(|order| order.id.0).collect();
@@ -207,7 +214,15 @@ mod tests {
         });
         let none = KeyedId::NONE;
         let also = [id(8), id(6)];
-        let held = HoldTarget { tenant: id(1), cohort: none, tool: id(7), also: &also, session: none, region: none };
+        let held = HoldTarget {
+            tenant: id(1),
+            cohort: none,
+            tool: id(7),
+            also: &also,
+            session: none,
+            user: none,
+            region: none,
+        };
         let mut ids = Vec::new();
         holds.matching(held, |id, _| ids.push(id.0));
         ids.sort_unstable();

@@ -177,6 +177,7 @@ fn filters(holds: &Holds, scope: &HoldScope, tenant: Option<&Tenant>) -> Vec<Fil
         HoldScope::Cohort { cohort, .. } => Filter { cohort: id("cohort", cohort), ..all },
         HoldScope::Tool { tool, .. } => Filter { tool: Some(canonical_id(&tenant.keys, tool)), ..all },
         HoldScope::Session { session, .. } => Filter { session: id("session", session), ..all },
+        HoldScope::User { user, .. } => Filter { user: id("user", user), ..all },
         HoldScope::Region { region, .. } => Filter { region: id("region", region), ..all },
         HoldScope::Tenant { .. } | HoldScope::All => all,
     }]
@@ -247,6 +248,8 @@ async fn refuse_unmatched(
         HoldScope::Cohort { cohort, .. } => (cohort, |action| &action.cohort),
         HoldScope::Tool { tool, .. } => (tool, |action| &action.name),
         HoldScope::Session { session, .. } => (session, |action| &action.session),
+        // Similar ids belong to other people, so none is suggested.
+        HoldScope::User { .. } => ("", |_| ""),
         HoldScope::Region { region, .. } => (region, |action| &action.region),
         HoldScope::Tenant { .. } | HoldScope::All => ("", |_| ""),
     };
@@ -268,6 +271,7 @@ fn never(scope: &HoldScope) -> String {
     match scope {
         HoldScope::Agent { .. } => format!("no agent `{name}` has ever acted{tenant}"),
         HoldScope::Tool { .. } => format!("no agent has ever used a tool `{name}`{tenant}"),
+        HoldScope::User { .. } => format!("no agent has ever served a user `{name}`{tenant}"),
         _ => format!("no agent has ever acted in a {what} `{name}`{tenant}"),
     }
 }

@@ -58,6 +58,7 @@ pub(super) fn hold_fact(
         effect: spec.effect,
         until_ns,
         session: none,
+        user: none,
         region: none,
     };
     if spec.scope.tenant().is_some() && tenant.is_none() {
@@ -69,6 +70,7 @@ pub(super) fn hold_fact(
         HoldScope::All | HoldScope::Tenant { .. } => all,
         HoldScope::Cohort { cohort, .. } => HoldFact { cohort: named("cohort", cohort), ..all },
         HoldScope::Session { session, .. } => HoldFact { session: named("session", session), ..all },
+        HoldScope::User { user, .. } => HoldFact { user: named("user", user), ..all },
         HoldScope::Region { region, .. } => HoldFact { region: region_id(region), ..all },
         HoldScope::Tool { tool, .. } => {
             let id = tenant.map_or(none, |(_, keys)| tools::id_of(keys, tool));

@@ -13,7 +13,7 @@ use crate::connect::homes::page_of_all;
 use crate::output::{self, Exit, Format, require_acknowledged, stop};
 use crate::when::time;
 
-/// Kill switch: stop a tenant, tool, session, region or the cluster.
+/// Kill switch: stop a tenant, tool, user, session, region or cluster.
 #[derive(Debug, Subcommand)]
 pub enum HoldCommand {
     /// Place a hold (kill switch) to stop all matching agent actions.
@@ -63,7 +63,7 @@ pub struct ScopeArgs {
     #[arg(long, conflicts_with_all = ["tenant", "region"])]
     all: bool,
     /// Select the actions of this tenant's agents. To select only some of them, add --cohort,
-    /// --tool, --session or --region.
+    /// --tool, --user, --session or --region.
     #[arg(long)]
     tenant: Option<String>,
     /// Select only the tenant's agents in this cohort (a label for a group of agents).
@@ -75,6 +75,9 @@ pub struct ScopeArgs {
     /// Select only the tenant's actions with this session id.
     #[arg(long, requires = "tenant", group = "part")]
     session: Option<String>,
+    /// Select only the tenant's actions for the user with this id.
+    #[arg(long, requires = "tenant", group = "part")]
+    user: Option<String>,
     /// Select the actions in this region. Without --tenant, this covers all tenants.
     #[arg(long, group = "part")]
     region: Option<String>,
@@ -144,7 +147,7 @@ fn row(held: &ActiveHoldView) -> [String; 7] {
 }
 
 fn scope_of(args: ScopeArgs) -> anyhow::Result<HoldScope> {
-    let ScopeArgs { all, tenant, cohort, tool, session, region } = args;
+    let ScopeArgs { all, tenant, cohort, tool, session, user, region } = args;
     let none = || stop(Exit::Usage, "specify which actions the hold covers with --all, --tenant or --region");
     if all {
         return Ok(HoldScope::All);
@@ -153,10 +156,11 @@ fn scope_of(args: ScopeArgs) -> anyhow::Result<HoldScope> {
         return Ok(HoldScope::Region { tenant: tenant.unwrap_or_default(), region });
     }
     let tenant = tenant.ok_or_else(none)?;
-    Ok(match (cohort, tool, session) {
-        (Some(cohort), _, _) => HoldScope::Cohort { tenant, cohort },
-        (_, Some(tool), _) => HoldScope::Tool { tenant, tool },
-        (_, _, Some(session)) => HoldScope::Session { tenant, session },
+    Ok(match (cohort, tool, session, user) {
+        (Some(cohort), ..) => HoldScope::Cohort { tenant, cohort },
+        (_, Some(tool), ..) => HoldScope::Tool { tenant, tool },
+        (.., Some(session), _) => HoldScope::Session { tenant, session },
+        (.., Some(user)) => HoldScope::User { tenant, user },
         _ => HoldScope::Tenant { tenant },
     })
 }

@@ -125,6 +125,25 @@ fn business_rules_and_limits_affect_only_the_customer_who_breaks_them() {
 }
 
 #[test]
+fn a_hold_on_a_user_stops_all_their_sessions_even_if_unverified() {
+    let shop = Shop::new(Cluster::start_one_node());
+    let key = shop.key("bot --role agent --agent support");
+    let verdict = |user, session| {
+        let mut action = call(user, "search", json!({}));
+        action["session"] = json!(session);
+        shop.post(&key, "/v1/decisions", &action)["verdict"].take()
+    };
+    assert_eq!(verdict("eve", "first"), "allow");
+    let misspelt = json!({ "scope": "user", "tenant": "shop", "user": "eva" });
+    assert_eq!(shop.post(&shop.0.token(), "/v1/holds", &misspelt)["code"], "hold-target-not-found");
+
+    shop.run("hold place --tenant shop --user eve");
+    assert_eq!([verdict("eve", "second"), verdict("ben", "third")], ["block", "allow"]);
+    shop.run("hold lift --tenant shop --user eve");
+    assert_eq!(verdict("eve", "second"), "allow");
+}
+
+#[test]
 fn an_approval_outlives_its_bundle_and_still_needs_another_manager() {
     let shop = Shop::new(Cluster::start_one_node());
     let [ann, max] = ["ann", "max"].map(|name| shop.key(&format!("{name} --role approver --group managers")));

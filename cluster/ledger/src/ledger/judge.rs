@@ -283,6 +283,7 @@ pub(super) fn hold_target_of(decide: &DecideV1) -> HoldTarget<'_> {
         tool: *tool,
         also,
         session: *session,
+        user: decide.named_user,
         region: *region_in_cluster,
     }
 }

@@ -118,6 +118,7 @@ impl Bench {
             review: ApprovalInputV1 { digest: id("the action"), ttl_s: 3_600, ..ApprovalInputV1::default() },
             is_critical: false,
             has_asked: false,
+            named_user: KeyedId::NONE,
             sealing: None,
             marks: None,
             destinations: Vec::new(),

@@ -42,6 +42,7 @@ pub fn fact(name: &str, words: &mut Words<'_>) -> Result<ControlFact, Failure> {
                 has_pattern: tool.contains('*'),
                 effect: effect(words.key("effect"))?,
                 session: id(words.key("session").unwrap_or("")),
+                user: id(""),
                 region: region_id(words.key("region").unwrap_or("")),
                 until_ns: words.key("until").map_or(Ok(0), |text| nanoseconds(text).map(|ns| START_NS + ns))?,
             })

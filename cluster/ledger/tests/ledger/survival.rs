@@ -101,6 +101,7 @@ fn any_change(now_ns: u64, from: u64, effect: HoldEffect, who: u8, how: u8, much
         1 if much.is_multiple_of(3) => any_retention(from, who, much),
         1 => ControlFact::LimitRemoved(number),
         2 => ControlFact::Hold(HoldFact {
+            user: id(""),
             id: ControlRevision(from + 1),
             tenant: id("t"),
             cohort: KeyedId::NONE,

@@ -180,6 +180,7 @@ impl Builder {
             cohort: subject.cohort,
             tool: tool.id,
             user: subject.user,
+            named_user: self.id(tenant, "user", &action.user),
             region: subject.region,
             resource: resource_id(tenant, action),
             kind: action.kind,
