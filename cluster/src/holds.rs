@@ -20,7 +20,7 @@ use crate::control::change::{await_revision, commit};
 use crate::control::messages::ChangeRulesV1;
 use crate::holds::messages::{
     AwaitingRequestV1, AwaitingResponseV1, HasActedRequestV1, HasActedResponseV1, HeldAgentsRequestV1,
-    HeldAgentsResponseV1, HoldAgentRequestV1, HoldAgentResponseV1,
+    HeldAgentsResponseV1, HoldAgentRequestV1, HoldAgentResponseV1, OffenderHoldRequestV1, OffenderHoldResponseV1,
 };
 use crate::replicas::LocalReplicas;
 use crate::replicas::leaders::call_owner;
@@ -34,6 +34,7 @@ use crate::runtime::topology::TopologyWatch;
 pub mod leader;
 pub mod listing;
 pub mod messages;
+mod offenders;
 pub mod seen;
 
 /// Maximum length of a hold's reason in bytes. The reason is stored encrypted in the audit trail.
@@ -120,7 +121,11 @@ async fn lift(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result<
         if let HoldScope::Agent { tenant, agent } = &spec.scope {
             return on_agent(&holds, tenant, agent, &spec, true).await;
         }
-        let (ack, warning) = listing::lift_all(&holds, &caller.credential, &spec).await?;
+        let released = offenders::release(&holds, &caller.credential, &spec.scope).await?;
+        let (ack, warning) = match (listing::lift_all(&holds, &caller.credential, &spec).await, released) {
+            (Err(problem), Some(ack)) if problem.code == Code::NotHeld => (ack, None),
+            (lifted, _) => lifted?,
+        };
         await_revision(&holds.control, ack.revision).await;
         Ok(HoldView {
             approvals_needed: missing(&holds, &spec),
@@ -187,6 +192,7 @@ rpcs! {
         _ => Global,
     };
     238: AwaitingRequestV1 => AwaitingResponseV1;
+    240: OffenderHoldRequestV1 => OffenderHoldResponseV1;
     101: HasActedRequestV1 => HasActedResponseV1;
     102: HeldAgentsRequestV1 => HeldAgentsResponseV1, carries |request|
         if request.count == 0 { Global } else { Partition(request.group) };

@@ -110,6 +110,13 @@ pub enum ControlCommandV1 {
     PlaceHold(HoldSpec),
     /// Lifts a hold with the given scope.
     LiftHold(HoldSpec),
+    /// Lifts the automatic holds on a user or session, which the partitions store.
+    ReleaseOffender {
+        /// Name of the tenant.
+        tenant: String,
+        /// Keyed id of the user or session.
+        id: KeyedId,
+    },
     /// Stores and activates the cluster's first policy bundle. Has no effect if a bundle has ever
     /// been activated before.
     FirstPolicy {
@@ -252,6 +259,9 @@ impl ControlCommandV1 {
             Self::FirstPolicy { digest, text } => policies::commands::put(bundles, digest, text),
             Self::PlaceHold(spec) => check::place_hold(state, spec),
             Self::LiftHold(spec) => check::lift_hold(state, spec),
+            Self::ReleaseOffender { tenant, id } => {
+                Ok(Some(EventV1::OffenderReleased { tenant: tenant.clone(), id: *id }))
+            }
             Self::StoreBundle { digest, text } => policies::commands::store(bundles, digest, text),
             Self::ActivateBundle { digest } => policies::commands::activate(bundles, digest),
             Self::RollbackPolicy => policies::commands::rollback(bundles),
@@ -297,6 +307,7 @@ impl ControlCommandV1 {
                 | Self::RemoveLimit { .. }
                 | Self::PlaceHold(_)
                 | Self::LiftHold(_)
+                | Self::ReleaseOffender { .. }
                 | Self::ActivateBundle { .. }
                 | Self::RollbackPolicy
                 | Self::RemoveBundle { .. }
@@ -341,7 +352,7 @@ impl ControlCommandV1 {
     /// the command is not rate-limited.
     pub(crate) fn rate_limit_account(&self) -> Option<&'static str> {
         match self {
-            Self::PlaceHold(_) | Self::LiftHold(_) => Some("holds"),
+            Self::PlaceHold(_) | Self::LiftHold(_) | Self::ReleaseOffender { .. } => Some("holds"),
             Self::PutLimit(..) | Self::RemoveLimit { .. } | Self::PutQuarantine(_) | Self::PutCredential { .. } => {
                 Some("rules")
             }
@@ -407,6 +418,13 @@ pub enum EventV1 {
         /// When the hold expires, or 0 if it never expires. Each partition compares this with the
         /// timestamps in its own Raft log.
         until_ns: u64,
+    },
+    /// The automatic holds on a user or session were lifted.
+    OffenderReleased {
+        /// Name of the tenant.
+        tenant: String,
+        /// Keyed id of the user or session.
+        id: KeyedId,
     },
     /// A hold was lifted.
     HoldLifted {
@@ -589,6 +607,7 @@ impl EventV1 {
             Self::Hold { spec, .. } => format!("hold placed in {}", or_cluster(spec.scope.tenant().unwrap_or(""))),
             Self::HoldVoiced { id, .. } => format!("approval to lift hold {id} recorded"),
             Self::HoldLifted { id, .. } => format!("hold {id} lifted"),
+            Self::OffenderReleased { tenant, .. } => format!("automatic hold on a user or session lifted in {tenant}"),
             Self::Grant(grant) => {
                 format!("always-allow grant created in {} for approval {}", grant.tenant, grant.approval)
             }
@@ -631,6 +650,7 @@ impl EventV1 {
             Self::LimitRemoved { tenant, .. }
             | Self::HoldVoiced { tenant, .. }
             | Self::HoldLifted { tenant, .. }
+            | Self::OffenderReleased { tenant, .. }
             | Self::GrantRemoved { tenant, .. }
             | Self::SessionEnded { tenant, .. }
             | Self::ChannelRemoved { tenant, .. } => tenant,
@@ -707,6 +727,7 @@ impl EventV1 {
     /// Returns the event type that is sent to notification channels for this event, if any.
     fn notifies(&self) -> Option<EventType> {
         match self {
+            Self::OffenderReleased { .. } => Some(EventType::HoldLifted),
             Self::Hold { .. } => Some(EventType::HoldPlaced),
             Self::HoldLifted { .. } => Some(EventType::HoldLifted),
             Self::Policy { .. } | Self::PolicyActivated { .. } => Some(EventType::PolicyActivated),

@@ -493,6 +493,13 @@ pub enum ControlFact {
     Channel(ControlRevision),
     /// The notification channel with this id was removed.
     ChannelRemoved(ControlRevision),
+    /// The automatic holds on a user or session were lifted.
+    OffenderReleased {
+        /// The tenant.
+        tenant: KeyedId,
+        /// The user or session.
+        id: KeyedId,
+    },
 }
 
 /// A request to erase all data about one agent or person.

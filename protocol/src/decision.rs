@@ -34,7 +34,8 @@ word_enum! {
         Escalate = "escalate",
         /// The action must not run.
         Block = "block",
-        /// The action must not run, and the agent must be stopped.
+        /// The action must not run, and the agent must stop working for this user or session. If it
+        /// has no verified user or session, the whole agent must be stopped.
         Terminate = "terminate",
     }
 }

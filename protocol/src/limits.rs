@@ -385,6 +385,9 @@ pub const AGENTS_PER_GROUP_MAX: usize = 131_072;
 /// [`AGENTS_PER_GROUP_MAX`] only because agents that are under a hold or terminated are never
 /// evicted. A tenant that exceeds its fair share of this maximum cannot add new agents.
 pub const AGENTS_STOPPED_MAX: usize = 2 * AGENTS_PER_GROUP_MAX;
+/// Maximum number of users and sessions with a risk profile of their own in a partition. Each takes
+/// about 250 bytes. Beyond a tenant's fair share, violations count against the agent.
+pub const OFFENDERS_PER_GROUP_MAX: usize = 262_144;
 /// Depth of the binary tree of secret *seeds* that is used to derive encryption keys. Each data
 /// subject (an agent or person) has its own key.
 ///

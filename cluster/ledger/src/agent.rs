@@ -1,5 +1,5 @@
 //! The ledger's state for one agent: its status, kill-switch hold, risk profile, behaviour profile
-//! and counters. This state is called the agent's *entry*. An entry takes about 640 B and must not
+//! and counters. This state is called the agent's *entry*. An entry takes about 760 B and must not
 //! exceed 1 KiB.
 //!
 //! Entries change only when a command is applied. An entry's [`AgentEntry::version`] is a digest of
@@ -66,8 +66,10 @@ pub struct AgentEntry {
     pub epoch: u64,
     /// The active hold on the agent, if any.
     pub hold: Option<AgentHold>,
-    /// The agent's risk history.
+    /// The risk history of the actions that count against the agent itself (see [`crate::offenders`]).
     pub risk: RiskProfile,
+    /// The risk history of all actions, including those of users and sessions. It is only displayed.
+    pub overall_risk: RiskProfile,
     /// The agent's behavioural baseline.
     pub behaviour: Behaviour,
     /// Counters used by the automatic quarantine rules.
@@ -210,18 +212,22 @@ pub struct AgentFacts {
 }
 
 impl AgentFacts {
-    pub(crate) fn of(entry: Option<&AgentEntry>, now_ns: u64) -> Self {
+    pub(crate) fn overall(entry: Option<&AgentEntry>, now_ns: u64) -> Self {
         let known = entry.is_some();
         let entry = entry.copied().unwrap_or_default();
+        Self { known, ..Self::of(&entry, &entry.overall_risk, now_ns) }
+    }
+
+    pub(crate) fn of(entry: &AgentEntry, risk: &RiskProfile, now_ns: u64) -> Self {
         Self {
-            known,
+            known: true,
             status: entry.status,
             epoch: entry.epoch,
-            tier: entry.risk.tier(),
-            risk: entry.risk.decayed(now_ns),
+            tier: risk.tier(),
+            risk: risk.decayed(now_ns),
             actions: entry.actions,
             denied: entry.denied,
-            violations: entry.risk.violations,
+            violations: risk.violations,
             hold: entry.hold,
             first_ns: entry.first_ns,
             last_ns: entry.last_ns,

@@ -62,6 +62,8 @@ pub struct Approval {
     pub grounds: KeyedId,
     /// Whether only business rules escalated the action, so that a denial is not a violation.
     pub by_business_rule: bool,
+    /// See [`DecideV1::is_self_reported`](crate::command::DecideV1::is_self_reported).
+    pub is_self_reported: bool,
     /// Log time of the escalation, in nanoseconds.
     pub at_ns: u64,
     /// Log time at which the approval expires, in nanoseconds (exclusive).

@@ -383,6 +383,8 @@ pub struct DecideV1 {
     pub user: KeyedId,
     /// Keyed id of the user even if it is unverified, for holds and audit queries.
     pub named_user: KeyedId,
+    /// Whether the caller is the agent itself, so that the user and session are unverified.
+    pub is_self_reported: bool,
     /// Keyed id of the region that the client specified, or otherwise of the node's region.
     pub region: KeyedId,
     /// Keyed id of the resource, or [`KeyedId::NONE`] if the action has none.
@@ -400,7 +402,7 @@ pub struct DecideV1 {
     /// Policy revision that was used to evaluate the action.
     pub policy_rev: ControlRevision,
     /// Version of the agent state that policy evaluation saw
-    /// ([`crate::ledger::Ledger::agent_version`]).
+    /// ([`crate::ledger::Ledger::policy_view`]).
     pub agent_version: [u8; 8],
     /// Version of the session state that the evaluation saw ([`crate::taint::Session::version`]).
     pub session_version: u32,
@@ -514,9 +516,9 @@ pub struct CostV1 {
     pub is_reserved: bool,
 }
 
-/// The owner of approvals and reservations, for the purpose of bounding their number. It is the
-/// action's user, or else its session. An agent's actions that have neither share one requester.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// The owner of an action's approval, reservation and violation. It is the action's user, or else its
+/// session. An agent's actions that have neither share one requester.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Requester {
     /// The agent that acts.
     pub agent: ActorKeys,

@@ -24,11 +24,12 @@ use crate::agent::quarantine::QuarantineRules;
 use crate::agent::release::ReleaseApprovals;
 use crate::agent::{AgentEntry, AgentFacts, AgentKey};
 use crate::approval::Approvals;
-use crate::command::{ActorKeys, CommandV1, CostV1, CountersV1, EntryV1, HeaderV1, LeaseKey, RequestKey};
+use crate::command::{ActorKeys, CommandV1, CostV1, CountersV1, EntryV1, HeaderV1, LeaseKey, RequestKey, Requester};
 use crate::dedup::{Dedup, DedupBounds};
 use crate::delivery::Deliveries;
 use crate::destinations::{DestinationTable, KnownDestinations};
 use crate::hold::ClusterHolds;
+use crate::offenders::OffenderTable;
 use crate::outcome::{ApprovalResolvedV1, OutcomeV1, SettledV1, Stale};
 use crate::ownership::Ownership;
 use crate::quota::band::QuotaLevel;
@@ -117,7 +118,7 @@ pub enum ExpiredKindV1 {
 
 /// The replicated state of one partition.
 ///
-/// The ledger uses about 640 B per agent, 110 B per counter (up to 600 B for a rolling window) and
+/// The ledger uses about 760 B per agent, 110 B per counter (up to 600 B for a rolling window) and
 /// 100 B per deduplication record. Tenants share the capacity of each of these tables
 /// ([`crate::share`]). Cloning a ledger copies all of its state.
 #[derive(Debug, Clone)]
@@ -152,6 +153,7 @@ pub struct Ledger {
     pub(crate) subjects: Subjects,
     pub(crate) retention: Retention,
     pub(crate) sessions: SessionTable,
+    pub(crate) offenders: OffenderTable,
     pub(crate) destinations: DestinationTable,
     pub(crate) deliveries: Deliveries,
     /// The pages received so far in a state transfer from another partition.
@@ -201,6 +203,7 @@ impl Ledger {
             subjects: Subjects::default(),
             retention: Retention::default(),
             sessions: SessionTable::default(),
+            offenders: OffenderTable::default(),
             destinations: DestinationTable::default(),
             deliveries: Deliveries::default(),
             staged: Vec::new(),
@@ -340,8 +343,7 @@ impl Ledger {
         self.tenants.get(&tenant).copied()
     }
 
-    /// Returns the current version of the agent's state. A command with a different `agent_version`
-    /// is rejected as stale.
+    /// Returns the current version of the agent's own state, regardless of its users and sessions.
     pub fn agent_version(&self, actor: &ActorKeys) -> [u8; 8] {
         self.agents.get(actor).copied().unwrap_or_default().version()
     }
@@ -366,9 +368,20 @@ impl Ledger {
         self.releases.get(actor)
     }
 
-    /// Returns a summary of an agent's state. An unknown agent is reported as a new agent.
+    /// Returns a summary of an agent's state for display, with the risk of all its actions. An unknown
+    /// agent is reported as a new agent.
     pub fn agent_view(&self, actor: &ActorKeys) -> AgentFacts {
-        AgentFacts::of(self.agents.get(actor), self.now_ns)
+        AgentFacts::overall(self.agents.get(actor), self.now_ns)
+    }
+
+    /// Returns the agent's state as policy sees it for one requester, whose own risk replaces the
+    /// agent's (see [`crate::offenders`]). A command with a different version is rejected as stale.
+    pub fn policy_view(&self, requester: &Requester, is_self_reported: bool) -> AgentFacts {
+        let mut agent = self.agents.get(&requester.agent).copied().unwrap_or_default();
+        if let Some(offender) = self.offenders.get(requester, is_self_reported, self.now_ns) {
+            agent.risk = offender.risk;
+        }
+        AgentFacts::of(&agent, &agent.risk, self.now_ns)
     }
 
     /// Returns the usage of every limit that may apply to `subject`, ordered by limit number. Usage

@@ -20,6 +20,7 @@ pub mod destinations;
 pub mod file_state;
 pub mod hold;
 pub mod ledger;
+pub mod offenders;
 pub mod outcome;
 pub mod ownership;
 pub mod quota;

@@ -198,7 +198,7 @@ pub struct DecidedV1 {
     pub epoch: u64,
     /// Risk score of the action, from 0 to 1000, taking the agent's history into account.
     pub risk: u16,
-    /// The agent's risk tier after the decision.
+    /// The risk tier of the user, session or agent after the decision.
     pub tier: RiskTier,
     /// The five terms of the risk score, each from 0 to 1000: behaviour, severity, frequency,
     /// recency and decayed history.
@@ -266,6 +266,11 @@ pub enum ReasonV1 {
     Unpriced(LimitNumber),
     /// The session's history was evicted, so the action cannot be checked against it.
     SessionEvicted,
+    /// This action placed an automatic hold on its user or session. The value is the quarantine rule,
+    /// or `None` if policy terminated the user or session.
+    OffenderHoldPlaced(Option<RuleNumber>),
+    /// The action's user or session was already under an automatic hold.
+    OffenderHold,
 }
 
 /// An approval that was answered or has expired.

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use nethical_protocol::action::ActionKind;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::SESSION_IDLE_S;
@@ -70,6 +71,8 @@ pub(crate) struct SessionEntry {
     user: KeyedId,
     /// Log time of the latest action, in nanoseconds.
     used_ns: u64,
+    /// Number of allowed actions, other than observations.
+    pub allowed: u32,
     pub labels: SessionLabels,
     /// Copy-on-write, so that actors and snapshots can read it without the ledger's lock.
     pub taint: Arc<Session>,
@@ -126,6 +129,9 @@ impl SessionTable {
         let Some(entry) = self.entries.get_mut(&key) else { return };
 
         entry.used_ns = now_ns;
+        if verdict.is_allowed() && decide.kind != ActionKind::Observation {
+            entry.allowed = entry.allowed.saturating_add(1);
+        }
         entry.labels.add(now_ns, labels);
         if !decide.user.is_none() {
             entry.user = decide.user;

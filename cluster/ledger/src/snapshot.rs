@@ -28,10 +28,11 @@ use nethical_protocol::size::encoded_bytes;
 use crate::agent::release::ReleaseApprovals;
 use crate::agent::{AgentEntry, AgentKey};
 use crate::approval::{Approval, ApprovalKey};
-use crate::command::LeaseKey;
+use crate::command::{LeaseKey, Requester};
 use crate::delivery::{Deliveries, DeliveriesV1};
 use crate::destinations::KnownDestinations;
 use crate::ledger::{ActivePolicy, Ledger};
+use crate::offenders::Offender;
 use crate::ownership::Ownership;
 use crate::quota::BucketKey;
 use crate::quota::bucket::Bucket;
@@ -109,6 +110,8 @@ struct SnapshotV2 {
     sessions: Vec<(SessionKey, SessionEntry)>,
     sessions_swept_to: Option<SessionKey>,
     tombstones: Tombstones,
+    offenders: Vec<(Requester, Offender)>,
+    offenders_swept_to: Option<Requester>,
     destinations: Vec<(AgentKey, KnownDestinations)>,
     staged: Vec<u8>,
     ownership: Ownership,
@@ -208,6 +211,8 @@ impl Ledger {
             sessions: pairs(self.sessions.iter()),
             sessions_swept_to: self.sessions.swept_to,
             tombstones: self.sessions.tombstones.clone(),
+            offenders: pairs(self.offenders.entries.iter()),
+            offenders_swept_to: self.offenders.swept_to,
             destinations: pairs(self.destinations.iter()),
             staged: self.staged.clone(),
             ownership: self.ownership.clone(),
@@ -268,6 +273,8 @@ impl Ledger {
         }
         ledger.sessions.tombstones = record.tombstones;
         ledger.sessions.swept_to = record.sessions_swept_to;
+        ledger.offenders.entries = record.offenders.into_iter().collect();
+        ledger.offenders.swept_to = record.offenders_swept_to;
         for (agent, known) in record.destinations {
             if !known.is_valid() {
                 return Err(contents("an agent has too many known destinations"));

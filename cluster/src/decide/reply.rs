@@ -362,9 +362,7 @@ fn reason_text(view: &ControlView, recorded: &DecisionLeaf, kind: u8, number: u6
                 view.limit(LimitNumber(number as u32)).map_or("money", |spec| money::written(&spec.unit, 0).1);
             (UNPRICED, format!("limit `{}` cannot be checked, because this call has no cost in {currency}", limit()))
         }
-        reason::RISK_TIER => {
-            ("risk", format!("the agent's risk tier is {}", RiskTier::ALL[(number as usize).min(3)].as_str()))
-        }
+        reason::RISK_TIER => ("risk", format!("the risk tier is {}", RiskTier::ALL[(number as usize).min(3)].as_str())),
         reason::RESERVATIONS_FULL => {
             let detail = "there are too many open reservations; settle or release some, and name the user or the \
                 session if the agent serves several people";
@@ -381,6 +379,10 @@ fn reason_text(view: &ControlView, recorded: &DecisionLeaf, kind: u8, number: u6
             let detail =
                 format!("the agent triggered automatic quarantine rule {position} (control revision {revision})");
             ("automatic-hold", detail)
+        }
+        reason::OFFENDER_HOLD_PLACED | reason::OFFENDER_HOLD => {
+            let detail = "this user or session was quarantined automatically; an operator can lift the hold";
+            ("automatic-hold", detail.to_owned())
         }
         reason::DETECTOR_FAILED => {
             let cause =

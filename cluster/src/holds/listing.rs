@@ -13,6 +13,7 @@ use futures::future::join_all;
 
 use nethical_audit::leaf::LeafV1;
 use nethical_audit_store::body::BodyV1;
+use nethical_ledger::agent::AgentHold;
 use nethical_protocol::api::{ActiveHoldView, HoldList, HoldQuery};
 use nethical_protocol::control::{ControlAck, HoldScope, HoldSpec};
 use nethical_protocol::error::{Code, Problem};
@@ -26,8 +27,9 @@ use crate::control::change::{submit_change_as, topology_of};
 use crate::holds::Holds;
 use crate::holds::messages::{
     AwaitingRequestV1, AwaitingResponseV1, AwaitingV1, HeldAgentV1, HeldAgentsRequestV1, HeldAgentsResponseV1,
-    HeldAgentsV1,
+    HeldAgentsV1, OffenderV1,
 };
+use crate::holds::offenders;
 use crate::holds::seen::nearest;
 use crate::replicas::leaders::{
     call_owners, check_handoffs_known, confirmed_leader, confirmed_local_leader, read_leader,
@@ -202,13 +204,22 @@ impl HeldAgentsRequestV1 {
         let machine = replica.machine.lock();
         check_handoffs_known(&machine.ledger, self.ended_below)?;
         let topology = holds.topology.now();
-        let mut held: Vec<HeldAgentV1> = machine
-            .ledger
-            .held_agents()
-            .map(|(key, hold, missing)| {
-                let id = topology.id_of(hold.group.unwrap_or(self.group), hold.leaf_index);
-                HeldAgentV1 { id, key, hold, missing }
-            })
+        let now_ns = holds.env.clock.wall_ns();
+        let record_of = |hold: AgentHold| topology.id_of(hold.group.unwrap_or(self.group), hold.leaf_index);
+        let agents = machine.ledger.held_agents().map(|(key, hold, missing)| HeldAgentV1 {
+            id: record_of(hold),
+            key,
+            hold,
+            missing,
+            offender: None,
+        });
+        let offenders = machine.ledger.offenders().filter_map(|(requester, offender)| {
+            let hold = offender.hold_at(now_ns)?;
+            let offender = Some(OffenderV1 { id: requester.id, is_user: offender.is_user });
+            Some(HeldAgentV1 { id: record_of(hold), key: requester.agent, hold, missing: 0, offender })
+        });
+        let mut held: Vec<HeldAgentV1> = agents
+            .chain(offenders)
             .filter(|held| Some(held.id) > self.after && self.tenant.is_none_or(|tenant| held.key.tenant == tenant))
             .collect();
         held.sort_unstable_by_key(|held| held.id);
@@ -227,7 +238,18 @@ async fn hold_views(holds: &Arc<Holds>, view: &ControlView, held: &[HeldAgentV1]
     let mut opened = open_all(&holds.reader, &found).await.into_iter();
     let tenant_name = view.tenant_names();
     let shown = |(held, since_ns): (&HeldAgentV1, Option<u64>)| {
-        of_agent(held, tenant_name(held.key.tenant), since_ns, since_ns.and_then(|_| opened.next()))
+        let body = since_ns.and_then(|_| opened.next());
+        let action = match &body {
+            Some(Opened::Body(BodyV1::Decision { action, .. })) => Some(action),
+            _ => None,
+        };
+        let offender = held.offender.as_ref().zip(view.tenant_of(held.key.tenant).ok());
+        let scope = offender.map(|(offender, tenant)| offenders::scope_of(&tenant, offender, action));
+        let of_agent = of_agent(held, tenant_name(held.key.tenant), since_ns, body);
+        match scope {
+            Some(scope) => ActiveHoldView { scope, automatic: true, ..of_agent },
+            None => of_agent,
+        }
     };
     held.iter().zip(times).map(shown).collect()
 }
@@ -238,7 +260,7 @@ async fn record(holds: &Holds, id: DecisionId) -> Option<StoredRecord> {
 }
 
 fn of_agent(held: &HeldAgentV1, tenant: String, since_ns: Option<u64>, body: Option<Opened>) -> ActiveHoldView {
-    let HeldAgentV1 { id, key, hold, missing } = *held;
+    let HeldAgentV1 { id, key, hold, missing, .. } = *held;
     let body_state = match &body {
         Some(Opened::Body(_)) => None,
         Some(Opened::Erased) => Some("erased"),
@@ -257,6 +279,8 @@ fn of_agent(held: &HeldAgentV1, tenant: String, since_ns: Option<u64>, body: Opt
     };
     if let Some(rule) = hold.rule {
         reason = format!("automatic quarantine: rule {} of control revision {}", rule.place(), rule.revision());
+    } else if held.offender.is_some() {
+        reason = "terminated by a policy rule".to_owned();
     }
     ActiveHoldView {
         scope: HoldScope::Agent { tenant, agent: agent.unwrap_or_else(|| key.agent.to_string()) },

@@ -80,6 +80,28 @@ message! {
         pub hold: AgentHold,
         /// Number of additional people who must approve before the hold is lifted.
         pub missing: u8,
+        /// The user or session, if the hold does not apply to the whole agent.
+        pub offender: Option<OffenderV1>,
+    }
+
+    /// A user or session that is under an automatic hold.
+    struct OffenderV1 {
+        /// Keyed id of the user or session.
+        pub id: KeyedId,
+        /// Whether this is a user rather than a session.
+        pub is_user: bool,
+    }
+
+    /// Asks whether a user or session is under an automatic hold in a partition.
+    struct OffenderHoldRequestV1 {
+        /// The partition to query.
+        pub group: GroupId,
+        /// See [`HeldAgentsRequestV1::ended_below`].
+        pub ended_below: u64,
+        /// Keyed id of the tenant.
+        pub tenant: KeyedId,
+        /// Keyed id of the user or session.
+        pub id: KeyedId,
     }
 }
 
@@ -96,4 +118,6 @@ leader_responses! {
     /// The agents under a hold, reported by a leader that has confirmed its leadership with a
     /// quorum.
     HeldAgentsResponseV1 = HeldAgentsV1;
+    /// One of the holds on the user or session, if there is any.
+    OffenderHoldResponseV1 = Option<AgentHold>;
 }

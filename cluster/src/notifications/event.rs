@@ -109,6 +109,7 @@ fn headline(kind: EventType, count: usize) -> String {
         EventType::AgentQuarantined => ("agent was quarantined", "agents were quarantined"),
         EventType::AgentTerminated => ("agent was terminated", "agents were terminated"),
         EventType::AgentReleased => ("agent was released", "agents were released"),
+        EventType::UserQuarantined => ("user or session was quarantined", "users or sessions were quarantined"),
         EventType::LimitWarning => ("budget warning", "budget warnings"),
         EventType::LimitExhausted => ("budget is exhausted", "budgets are exhausted"),
         EventType::AlarmRaised => ("alarm was raised", "alarms were raised"),
@@ -246,6 +247,7 @@ impl Writer<'_> {
             (EventType::AgentQuarantined, _) => format!("{agent} was quarantined"),
             (EventType::AgentTerminated, _) => format!("{agent} was terminated when it requested {action}"),
             (EventType::AgentReleased, _) => format!("{agent} was released"),
+            (EventType::UserQuarantined, _) => format!("A user or session of {agent} was quarantined after {action}"),
             (EventType::ActionNotify, _) => format!("A policy rule flagged {action} by {agent}"),
             (EventType::AlarmRaised, _) => {
                 return (without_commands(details.text.as_deref().unwrap_or_default()), format!("/?tenant={tenant}"));

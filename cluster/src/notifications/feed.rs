@@ -284,7 +284,12 @@ fn of_decision(view: &ControlView, decided: &DecisionLeaf) -> Vec<Topic> {
     // action triggered adds only `AUTOMATIC_HOLD`.
     let count = |kind: u8| decided.reasons.iter().filter(|(found, _)| *found == kind).count();
     let was_terminated = decided.reason(reason::AGENT_STATE) == Some(AgentStatus::Terminated as u64);
-    if decided.verdict == Verdict::Terminate as u8 && !was_terminated {
+    if count(reason::OFFENDER_HOLD_PLACED) > 0 {
+        topics.push(Topic::Event(EventType::UserQuarantined, Vec::new()));
+    } else if decided.verdict == Verdict::Terminate as u8
+        && decided.status == AgentStatus::Terminated as u8
+        && !was_terminated
+    {
         topics.push(Topic::Event(EventType::AgentTerminated, Vec::new()));
     } else if count(reason::AUTOMATIC_HOLD) > count(reason::AGENT_STATE) {
         topics.push(Topic::Event(EventType::AgentQuarantined, Vec::new()));

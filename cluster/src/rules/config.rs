@@ -139,6 +139,7 @@ impl Config {
                 self.removed_limits.insert(revision, *number, id.clone());
             }
             EventV1::Hold { .. } | EventV1::HoldVoiced { .. } => self.holds.fold(revised),
+            EventV1::OffenderReleased { .. } => {}
             EventV1::HoldLifted { id, .. } => {
                 self.holds.fold(revised);
                 self.log.redact(*id);

@@ -440,6 +440,9 @@ impl ControlView {
                 ControlFact::Hold(facts::hold_fact(event.revision, spec, *until_ns, tenant)?)
             }
             EventV1::HoldLifted { id, .. } => ControlFact::HoldLifted(*id),
+            EventV1::OffenderReleased { tenant, id } => {
+                ControlFact::OffenderReleased { tenant: id_of(tenant)?, id: *id }
+            }
             EventV1::GrantRemoved { .. } => ControlFact::GrantRemoved,
             EventV1::SubjectErased(erasure) => {
                 ControlFact::Erase { tenant: id_of(&erasure.tenant)?, subject: erasure.subject }

@@ -55,6 +55,8 @@ word_enum! {
         AgentTerminated = "agent.terminated",
         /// An agent was released from a hold, such as a quarantine.
         AgentReleased = "agent.released",
+        /// A quarantine rule or a `terminate` verdict stopped one user or session of an agent.
+        UserQuarantined = "user.quarantined",
         /// A budget is 80% or 95% spent, or has denied an action without being exhausted.
         LimitWarning = "limit.warning",
         /// A budget is exhausted.

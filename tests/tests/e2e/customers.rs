@@ -144,6 +144,27 @@ fn a_hold_on_a_user_stops_all_their_sessions_even_if_unverified() {
 }
 
 #[test]
+fn an_attacker_is_quarantined_alone_and_can_be_released() {
+    let shop = Shop::new(Cluster::start_one_node());
+    let rules =
+        json!({ "tenant": "shop", "rules": [{ "when": "violations", "count": 2, "severity": 250, "within_s": 600 }] });
+    assert_eq!(shop.0.send("PUT", 1, "/v1/quarantine-rules", rules.to_string().as_bytes()).expect("a response").0, 200);
+    let search = |user| shop.decide(&call(user, "search", json!({})));
+    for _ in 0..2 {
+        assert_eq!(shop.decide(&call("eve", "Bash", json!({ "command": "rm -rf /" })))["allowed"], false);
+    }
+
+    assert_eq!(search("eve")["reasons"][0]["code"], "automatic-hold");
+    let bystander = search("ben");
+    assert!(bystander["verdict"] == "allow" && bystander["risk"]["score"] == 0, "{bystander}");
+    let listed = shop.run("hold list");
+    assert!(listed["holds"][0]["user"] == "eve" && listed["holds"][0]["automatic"] == true, "{listed}");
+    shop.run("hold lift --tenant shop --user eve");
+    assert_eq!(search("eve")["allowed"], true);
+    assert_eq!(shop.run("hold list")["holds"], json!([]));
+}
+
+#[test]
 fn an_approval_outlives_its_bundle_and_still_needs_another_manager() {
     let shop = Shop::new(Cluster::start_one_node());
     let [ann, max] = ["ann", "max"].map(|name| shop.key(&format!("{name} --role approver --group managers")));

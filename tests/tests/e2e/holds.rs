@@ -11,13 +11,9 @@ use nethical_tests::shared;
 const NOBODY: i32 = 5;
 
 fn act(cluster: &Cluster, agent: &str, name: &str) -> Value {
-    submit_text(cluster, agent, name, "hello")
-}
-
-fn submit_text(cluster: &Cluster, agent: &str, name: &str, text: &str) -> Value {
     let action = json!({
         "tenant": "airline", "agent_id": agent, "session": "trip-17", "cohort": "gold", "region": "lisbon",
-        "kind": "tool_call", "name": name, "args": { "text": text },
+        "kind": "tool_call", "name": name, "args": { "text": "hello" },
     });
     let (status, decision) = cluster.post(1, "/v1/decisions", action.to_string().as_bytes()).expect("an answer");
     assert_eq!(status, 200, "{decision}");
@@ -103,7 +99,12 @@ fn every_active_hold_is_listed_with_its_author_and_reason() {
     let rule = br#"{"tenant":"airline","rules":[{"when":"finding","finding":"dangerous","severity":500}]}"#;
     let (status, rules) = cluster.send("PUT", 1, "/v1/quarantine-rules", rule).expect("an answer");
     assert_eq!(status, 200, "{rules}");
-    submit_text(&cluster, "rogue-bot", "shell", "rm -rf / --no-preserve-root");
+    // This action has no session, so the rule quarantines the whole agent.
+    let attack = json!({
+        "tenant": "airline", "agent_id": "rogue-bot", "kind": "tool_call", "name": "shell",
+        "args": { "text": "rm -rf / --no-preserve-root" },
+    });
+    cluster.post(1, "/v1/decisions", attack.to_string().as_bytes()).expect("an answer");
     ran(&["agent", "quarantine", "airline", "booking-bot", "--reason", "odd", "--by", "ann", "--ttl", "3600"]);
     ran(&["hold", "place", "--tenant", "airline", "--session", "trip-17", "--reason", "wild", "--by", "ben"]);
     ran(&["hold", "place", "--tenant", "bank", "--allow-unmatched", "--reason", "drill"]);

@@ -309,6 +309,11 @@ pub mod reason {
     pub const GRANTED: u8 = 23;
     /// The session's history was evicted from a full table. The value is 0.
     pub const SESSION_EVICTED: u8 = 24;
+    /// This action placed an automatic hold on its user or session. The value is as for
+    /// [`AUTOMATIC_HOLD`], or 0 if the policy's verdict was `terminate`.
+    pub const OFFENDER_HOLD_PLACED: u8 = 25;
+    /// The action's user or session was already under an automatic hold. The value is 0.
+    pub const OFFENDER_HOLD: u8 = 26;
 }
 
 /// The state of one limit, as recorded in a decision.

@@ -96,6 +96,12 @@ pub fn number(name: &str) -> Option<u8> {
     NAMES.iter().position(|known| *known == name).map(|position| NOVELTY + position as u8)
 }
 
+/// Returns `true` if a finding describes the agent's traffic as a whole, so that the user whose action
+/// happened to show it is not responsible.
+pub fn is_aggregate(detector: u8) -> bool {
+    matches!(detector, RATE | ACCELERATION | GROWTH | DRIFT)
+}
+
 /// Checks whether the findings show that the agent is stuck in a loop. If so, returns the number of
 /// consecutive repeated calls at which an agent counts as stuck.
 pub fn stuck(findings: &[DetectionV1]) -> Option<u16> {

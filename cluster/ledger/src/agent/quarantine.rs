@@ -45,13 +45,22 @@ impl QuarantineRules {
 
     /// Returns the first blocking rule that the action triggers, or otherwise the first restricting
     /// rule. The tenant's rules are checked before the cluster-wide rules.
-    pub(crate) fn tripped(&self, tenant: KeyedId, input: &RuleInput<'_>) -> Option<(RuleNumber, QuarantineRuleFact)> {
+    ///
+    /// Only the rules that `is_eligible` selects are considered.
+    pub(crate) fn tripped(
+        &self,
+        tenant: KeyedId,
+        input: &RuleInput<'_>,
+        is_eligible: impl Fn(&QuarantineRuleFact) -> bool,
+    ) -> Option<(RuleNumber, QuarantineRuleFact)> {
         if self.sets.is_empty() {
             return None;
         }
         let mut chosen: Option<(RuleNumber, QuarantineRuleFact)> = None;
         for (revision, rules) in [tenant, KeyedId::NONE].iter().filter_map(|scope| self.sets.get(scope)) {
-            for (position, rule) in rules.iter().enumerate().filter(|(_, rule)| input.triggers(&rule.when)) {
+            for (position, rule) in
+                rules.iter().enumerate().filter(|(_, rule)| is_eligible(rule) && input.triggers(&rule.when))
+            {
                 let stronger = rule.effect == HoldEffect::Block
                     && chosen.is_none_or(|(_, chosen)| chosen.effect == HoldEffect::Restrict);
                 if chosen.is_none() || stronger {

@@ -1,5 +1,6 @@
 //! An agent's risk profile, which contains an integer score from 0 to 1000. The state machine
-//! updates the score with each of the agent's actions.
+//! updates the score with each of the agent's actions. Users and sessions have profiles of the same
+//! kind (see [`crate::offenders`]).
 //!
 //! ```text
 //! fused = 0.3·behaviour + 0.3·severity + 0.2·frequency + 0.2·recency
@@ -154,6 +155,12 @@ impl RiskProfile {
             self.recent_ns.copy_within(..RECENT_MAX - 1, 1);
             self.recent_ns[0] = now_ns;
         }
+    }
+
+    /// Clamps the times of past events after log time has been set back to `now_ns`.
+    pub(crate) fn rewind(&mut self, now_ns: u64) {
+        self.at_ns = self.at_ns.min(now_ns);
+        self.recent_ns = self.recent_ns.map(|at_ns| at_ns.min(now_ns));
     }
 
     fn frequency(&self, now_ns: u64, violates: bool) -> u16 {

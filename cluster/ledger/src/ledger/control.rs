@@ -7,7 +7,7 @@
 //! sender then resumes from the partition's current revision.
 
 use nethical_protocol::control::{ControlFact, HoldFact, TenantFact};
-use nethical_protocol::ids::{ControlRevision, KeyedId};
+use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId};
 use nethical_protocol::settings::quarantine::QuarantineFact;
 use nethical_protocol::{probe, sometimes};
 
@@ -53,6 +53,7 @@ impl Ledger {
                 self.note_pattern(revision, fact.has_pattern);
                 self.place_cluster_hold(fact);
             }
+            ControlFact::OffenderReleased { tenant, id } => self.offenders.release(*tenant, *id),
             ControlFact::HoldLifted(id) => self.lift_cluster_hold(*id),
             ControlFact::Nothing => {}
             ControlFact::Quarantine(fact) => self.quarantine.set(revision, fact.clone()),
@@ -91,6 +92,7 @@ impl Ledger {
         self.tenants.remove(&tenant);
         self.destinations.forget_tenant(tenant);
         self.sessions.split_off(|agent| agent.tenant == tenant);
+        self.offenders.split_off(|agent| agent.tenant == tenant, GroupId(self.group));
         self.quarantine.set(revision, QuarantineFact { tenant, rules: Vec::new() });
         let own: Vec<_> = self.agents.keys().filter(|key| key.tenant == tenant).copied().collect();
         for key in own {

@@ -28,6 +28,7 @@
 
 use nethical_protocol::decision::{AgentStatus, Verdict};
 use nethical_protocol::limits::SESSIONS_BYTES_MAX;
+use nethical_protocol::settings::quarantine::HoldEffect;
 use nethical_protocol::{probe, sometimes};
 
 use super::Ledger;
@@ -79,15 +80,19 @@ impl Ledger {
         let agent = self.agents.get(&decide.actor);
         let mut is_held = agent.is_some_and(|agent| !agent.status_verdict().is_allowed());
         self.holds.matching(hold_target_of(decide), |_, verdict| is_held |= !verdict.is_allowed());
-        is_held
+        let offender = self.offenders.get(&decide.requester(), decide.is_self_reported, self.now_ns);
+        is_held || offender.and_then(|offender| offender.hold).is_some_and(|hold| hold.effect == HoldEffect::Block)
     }
 
     /// Applies the effects of a decision: stores the updated agent, charges the limits, creates the
     /// reservation, and creates or uses the approval.
     fn execute(&mut self, decide: &DecideV1, ruling: PendingDecision) -> OutcomeV1 {
-        let PendingDecision { decided, agent, judgement, holds, review } = ruling;
+        let PendingDecision { decided, profiles, judgement, holds, review } = ruling;
         let goes_ahead = decided.verdict.is_allowed();
-        self.store_agent(decide, agent, decided.verdict);
+        self.store_agent(decide, profiles.agent);
+        if let Some(offender) = profiles.offender {
+            self.offenders.put(decide.requester(), offender);
+        }
         let ahead = match goes_ahead {
             true => self.quota.prefetches_for(&judgement, decide.is_critical),
             false => Vec::new(),
@@ -103,6 +108,7 @@ impl Ledger {
         self.store_session(decide, decided.verdict);
         self.take_keys(decide);
         self.sweep_agents(SWEPT_PER_DECISION);
+        self.offenders.sweep(self.now_ns, SWEPT_PER_DECISION);
         OutcomeV1::Decided(DecidedV1 { quota, ahead, ..decided })
     }
 
@@ -117,11 +123,12 @@ impl Ledger {
     }
 
     /// Stores the agent's updated entry and updates the expiry timer of its hold.
-    fn store_agent(&mut self, decide: &DecideV1, agent: AgentEntry, verdict: Verdict) {
+    fn store_agent(&mut self, decide: &DecideV1, agent: AgentEntry) {
         let key = decide.actor;
-        sometimes!(verdict == Verdict::Terminate, "an agent was terminated");
+        let is_terminated = agent.status == AgentStatus::Terminated;
+        sometimes!(is_terminated, "an agent was terminated");
         let before = self.agents.insert(key, agent);
-        if verdict == Verdict::Terminate && before.is_none_or(|before| before.status != AgentStatus::Terminated) {
+        if is_terminated && before.is_none_or(|before| before.status != AgentStatus::Terminated) {
             let release = self.releases.remove(&key);
             self.releases.insert(key, ReleaseApprovals::of_terminated(release));
         }

@@ -113,6 +113,7 @@ impl Ledger {
         self.quota.sweep(self.now_ns, SWEPT_PER_TICK);
         self.sweep_agents(SWEPT_PER_TICK);
         self.sessions.sweep(self.now_ns, SWEPT_PER_TICK);
+        self.offenders.sweep(self.now_ns, SWEPT_PER_TICK);
         OutcomeV1::NoEffect
     }
 

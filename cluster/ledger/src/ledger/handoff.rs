@@ -199,6 +199,7 @@ impl Ledger {
         part.dedup = self.dedup.split_off(is_moved, own);
         part.orders = self.orders.split_off(is_moved, own);
         part.sessions = self.sessions.split_off(|agent| is_moved(agent.slot));
+        part.offenders = self.offenders.split_off(|agent| is_moved(agent.slot), own);
         part.destinations = self.destinations.split_off(|agent| is_moved(agent.slot));
         part
     }
@@ -236,6 +237,9 @@ impl Ledger {
         }
         self.orders.absorb(part.orders);
         self.sessions.absorb(part.sessions);
+        for (requester, offender) in part.offenders.entries.iter() {
+            self.offenders.put(*requester, *offender);
+        }
         for (agent, known) in part.destinations.iter() {
             self.destinations.insert(*agent, known.clone());
         }

@@ -7,21 +7,19 @@
 use std::cmp::Reverse;
 
 use nethical_protocol::action::ActionKind;
-use nethical_protocol::control::caller::HoldAuthority;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{AGENTS_PER_GROUP_MAX, AGENTS_STOPPED_MAX, REASONS_MAX};
 use nethical_protocol::{probe, sometimes};
 
 use super::Ledger;
-use super::quarantine::TriggeredRule;
+use super::quarantine::Profiles;
 use super::review::Review;
 use crate::agent::AgentEntry;
 use crate::agent::behaviour::{ActionSample, stuck};
-use crate::agent::risk::Assessment;
 use crate::command::DecideV1;
 use crate::hold::{HoldTarget, verdict_of};
-use crate::outcome::{DecidedV1, OutcomeV1, ReasonV1, RiskTier, RuleNumber, Stale};
+use crate::outcome::{DecidedV1, OutcomeV1, ReasonV1, RiskTier, Stale};
 use crate::quota::Subject;
 use crate::quota::judgement::{Hold, QuotaCheck};
 
@@ -54,8 +52,8 @@ pub(super) struct PendingDecision {
     /// The decision. Its `quota` field is still empty, because the state of the limits is known
     /// only after they have been charged.
     pub(super) decided: DecidedV1,
-    /// The agent's state after the decision.
-    pub(super) agent: AgentEntry,
+    /// The state of the agent and its user or session after the decision.
+    pub(super) profiles: Profiles,
     /// Result of checking the action against its limits.
     pub(super) judgement: QuotaCheck,
     /// The units that the action would reserve.
@@ -122,7 +120,9 @@ impl Ledger {
             return Err(DecideRejection::AgentsFull);
         }
         let agent = agent.unwrap_or_default();
-        if agent.version() != decide.agent_version && !accepts_stale {
+        if self.policy_view(&decide.requester(), decide.is_self_reported).version != decide.agent_version
+            && !accepts_stale
+        {
             sometimes!(true, "the agent changed while its action was evaluated");
             return Err(DecideRejection::Stale(Stale::Agent));
         }
@@ -146,38 +146,50 @@ impl Ledger {
         &self,
         now_ns: u64,
         decide: &DecideV1,
-        mut before: AgentEntry,
+        agent: AgentEntry,
         judgement: QuotaCheck,
     ) -> PendingDecision {
+        let offender = self.offender(now_ns, decide.session_key(), decide.user, decide.is_self_reported);
+        let mut profiles = Profiles { agent, offender };
         let session_labels = self.sessions.get(&decide.session_key()).map_or(0, |entry| entry.labels.at(now_ns));
-        let findings = before.behaviour.judge(now_ns, &ActionSample { session_labels, ..sample_of(decide) });
-        let assessment = before.risk.assess(now_ns, &decide.evaluation, &findings);
+        let findings = profiles.agent.behaviour.judge(now_ns, &ActionSample { session_labels, ..sample_of(decide) });
+        let assessment = profiles.risk().assess(now_ns, &decide.evaluation, &findings);
         let holds = judgement.holds();
         let is_full = decide.reserves() && !self.may_reserve(decide, &holds);
         let review = self.review(decide, now_ns);
         let risk = assessment.score;
-        let (mut results, review_says) = self.check_results(decide, &before, risk, &judgement, review, is_full);
+        let (mut results, review_says) = self.check_results(decide, &profiles, risk, &judgement, review, is_full);
         // A failure of the external detector is reported even if it does not change the verdict.
         let unscanned =
             decide.detector_failure.map(|failure| (Reverse(failure.verdict), ReasonV1::DetectorFailed(failure.cause)));
         results.extend(unscanned);
         results.extend(stuck(&findings).map(|calls| (Reverse(Verdict::Restrict), ReasonV1::Repetition(calls))));
-        let tripped = self.tripped(now_ns, decide, &before, &assessment, &findings, most_severe_verdict(&results));
-        if let Some((rule, fact)) = tripped {
-            results.push((Reverse(verdict_of(fact.effect)), ReasonV1::AutomaticHold(rule)));
-        }
+        let new_hold =
+            self.triggered_hold(now_ns, decide, &profiles, &assessment, &findings, most_severe_verdict(&results));
+        results.extend(new_hold.map(|new| (Reverse(verdict_of(new.hold.effect)), new.reason)));
         let verdict = most_severe_verdict(&results);
         let review_says = review_says.filter(|_| review.is_reported(verdict));
         let last: Vec<ReasonV1> = unscanned.map(|(_, reason)| reason).into_iter().chain(review_says).collect();
-        let reasons = top_reasons(results, tripped.map(|(rule, _)| rule), &last);
-        let agent = self.updated_agent(now_ns, decide, before, &assessment, verdict, tripped);
+        let reasons = top_reasons(results, new_hold.map(|new| new.reason), &last);
+
+        count_action(&mut profiles.agent, now_ns, decide, verdict);
+        if assessment.affects_risk(decide.kind, verdict) {
+            profiles.learn(now_ns, &assessment, &decide.evaluation, &findings);
+        }
+        if let Some(new_hold) = new_hold {
+            self.place_automatic_hold(&decide.actor, &mut profiles, new_hold);
+        }
+        if verdict == Verdict::Terminate && profiles.offender.is_none() {
+            profiles.agent.terminate();
+        }
+
         let decided = DecidedV1 {
             verdict,
             reasons,
-            status: agent.status,
-            epoch: agent.epoch,
+            status: profiles.agent.status,
+            epoch: profiles.agent.epoch,
             risk,
-            tier: agent.risk.tier(),
+            tier: profiles.risk().tier(),
             risk_terms: assessment.terms,
             quota: Vec::new(),
             retry_after_ns: crate::version::retry_after_ns(self.version, judgement.retry_after_ns()),
@@ -185,7 +197,7 @@ impl Ledger {
             findings,
             ahead: Vec::new(),
         };
-        PendingDecision { decided, agent, judgement, holds, review }
+        PendingDecision { decided, profiles, judgement, holds, review }
     }
 
     /// Returns the verdict and reason of every check that did not simply allow the action. The
@@ -193,7 +205,7 @@ impl Ledger {
     fn check_results(
         &self,
         decide: &DecideV1,
-        agent: &AgentEntry,
+        Profiles { agent, offender }: &Profiles,
         risk: u16,
         judgement: &QuotaCheck,
         review: Review,
@@ -211,6 +223,9 @@ impl Ledger {
         if let Some(hold) = agent.hold {
             sometimes!(true, "a hold on an agent was enforced");
             say(verdict_of(hold.effect), hold.rule.map_or(ReasonV1::AgentHold, ReasonV1::AutomaticHold));
+        }
+        if let Some(hold) = offender.and_then(|offender| offender.hold) {
+            say(verdict_of(hold.effect), ReasonV1::OffenderHold);
         }
         self.holds.matching(hold_target_of(decide), |id, verdict| {
             sometimes!(true, "a hold on a tenant or the cluster was enforced");
@@ -236,42 +251,18 @@ impl Ledger {
         }
         (results, review_says)
     }
+}
 
-    /// Returns the agent's state after the decision. Counts the action, updates the risk and
-    /// behaviour profiles, and applies any automatic hold or termination.
-    fn updated_agent(
-        &self,
-        now_ns: u64,
-        decide: &DecideV1,
-        mut agent: AgentEntry,
-        assessment: &Assessment,
-        verdict: Verdict,
-        tripped: Option<TriggeredRule>,
-    ) -> AgentEntry {
-        if agent.actions == 0 {
-            agent.first_ns = now_ns;
-        }
-        agent.last_ns = now_ns;
-        agent.actions = agent.actions.saturating_add(1);
-        agent.denied = agent.denied.saturating_add(u64::from(!verdict.is_allowed()));
-        if assessment.affects_risk(decide.kind, verdict) {
-            agent.risk.learn(now_ns, assessment);
-            agent.watch.count(assessment);
-        }
-        if verdict.is_allowed() {
-            agent.behaviour.learn(&sample_of(decide));
-        }
-        if let Some(tripped) = tripped {
-            // Quarantine rules are written by tenants. An automatic hold therefore has only the
-            // tenant's authority, and cannot weaken a hold from a cluster-wide administrator.
-            let key = decide.actor;
-            let new = self.automatic_hold(now_ns, tripped);
-            agent.place(self.merged_hold(&key, agent.hold, new, HoldAuthority::default()));
-        }
-        if verdict == Verdict::Terminate {
-            agent.terminate();
-        }
-        agent
+/// Updates the agent's counts and behaviour profile.
+fn count_action(agent: &mut AgentEntry, now_ns: u64, decide: &DecideV1, verdict: Verdict) {
+    if agent.actions == 0 {
+        agent.first_ns = now_ns;
+    }
+    agent.last_ns = now_ns;
+    agent.actions = agent.actions.saturating_add(1);
+    agent.denied = agent.denied.saturating_add(u64::from(!verdict.is_allowed()));
+    if verdict.is_allowed() {
+        agent.behaviour.learn(&sample_of(decide));
     }
 }
 
@@ -297,14 +288,14 @@ fn most_severe_verdict(results: &[CheckResult]) -> Verdict {
 }
 
 /// Selects the most severe reasons. If this decision places an automatic hold, `begins` is the
-/// quarantine rule that caused the hold. That rule is always included, because the audit leaf must
+/// reason for that hold. It is always included, because the audit leaf must
 /// record it. The reasons in `last` are always included too, at the end.
-fn top_reasons(mut results: Vec<CheckResult>, begins: Option<RuleNumber>, last: &[ReasonV1]) -> Vec<ReasonV1> {
+fn top_reasons(mut results: Vec<CheckResult>, begins: Option<ReasonV1>, last: &[ReasonV1]) -> Vec<ReasonV1> {
     results.retain(|(_, reason)| !last.contains(reason));
     results.sort_unstable();
     let most = REASONS_MAX - last.len();
     let mut reasons: Vec<ReasonV1> = results.into_iter().take(most).map(|(_, reason)| reason).collect();
-    if let Some(begins) = begins.map(ReasonV1::AutomaticHold).filter(|begins| !reasons.contains(begins)) {
+    if let Some(begins) = begins.filter(|begins| !reasons.contains(begins)) {
         reasons.pop();
         reasons.push(begins);
     }

@@ -23,7 +23,8 @@ use super::Ledger;
 use super::expire::Timer;
 use crate::agent::release::ReleaseApprovals;
 use crate::agent::{AgentEntry, AgentFacts, AgentHold, AgentKey};
-use crate::command::HoldCommandV1;
+use crate::command::{HoldCommandV1, Requester};
+use crate::offenders::Offender;
 use crate::outcome::{OutcomeV1, Stale};
 
 impl Ledger {
@@ -142,11 +143,16 @@ impl Ledger {
         held.map(|(key, hold)| (key, hold, self.releases.get(&key).map_or(0, ReleaseApprovals::missing)))
     }
 
+    /// Iterates over the users and sessions that have a violation or an automatic hold.
+    pub fn offenders(&self) -> impl Iterator<Item = (&Requester, &Offender)> {
+        self.offenders.entries.iter()
+    }
+
     /// Returns up to `count` agents whose keys follow `after`, in key order.
     pub fn agents_after(&self, after: Option<AgentKey>, count: usize) -> Vec<(AgentKey, AgentFacts)> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let agents = self.agents.range((from, Bound::Unbounded)).take(count);
-        agents.map(|(key, agent)| (*key, AgentFacts::of(Some(agent), self.now_ns))).collect()
+        agents.map(|(key, agent)| (*key, AgentFacts::overall(Some(agent), self.now_ns))).collect()
     }
 
     /// Returns `true` if this hold command has already been executed.

@@ -1,57 +1,144 @@
-//! Automatic quarantine as part of a decision. This module finds the quarantine rule that an action
-//! triggers, and builds the hold that the rule places on the agent.
+//! Risk profiles and automatic quarantine as part of a decision. This module finds the quarantine
+//! rule that an action triggers, and places the hold on the action's user, session or agent.
 //!
 //! The hold already applies to the action that triggered it. A rule can replace an existing hold
 //! only with a stronger one, so a rule that keeps matching places its hold only once. Holds are
 //! never placed on terminated agents.
 
+use nethical_protocol::control::caller::HoldAuthority;
 use nethical_protocol::decision::{AgentStatus, Verdict};
-use nethical_protocol::settings::quarantine::{HoldEffect, QuarantineRuleFact};
+use nethical_protocol::ids::KeyedId;
+use nethical_protocol::settings::quarantine::{HoldEffect, QuarantineRuleFact, QuarantineWhenFact};
 
 use super::Ledger;
+use crate::agent::behaviour::is_aggregate;
 use crate::agent::quarantine::RuleInput;
-use crate::agent::risk::Assessment;
-use crate::agent::{AgentEntry, AgentHold};
-use crate::command::{DecideV1, DetectionV1};
-use crate::outcome::RuleNumber;
+use crate::agent::risk::{Assessment, RiskProfile};
+use crate::agent::{AgentEntry, AgentHold, AgentKey};
+use crate::command::{DecideV1, DetectionV1, EvaluationV1, Requester};
+use crate::hold::verdict_of;
+use crate::offenders::Offender;
+use crate::outcome::ReasonV1;
+use crate::sessions::SessionKey;
 
-/// The number and definition of a quarantine rule that an action has triggered.
-pub(super) type TriggeredRule = (RuleNumber, QuarantineRuleFact);
+/// Copies of the entries in which an action is counted.
+#[derive(Clone, Copy)]
+pub(super) struct Profiles {
+    pub agent: AgentEntry,
+    /// The action's user or session, or `None` if a violation counts against the agent.
+    pub offender: Option<Offender>,
+}
+
+impl Profiles {
+    /// Returns the risk profile that applies to the action.
+    pub fn risk(&self) -> &RiskProfile {
+        self.offender.as_ref().map_or(&self.agent.risk, |offender| &offender.risk)
+    }
+
+    /// Counts an action, whose `assessment` is based on [`Profiles::risk`].
+    pub fn learn(&mut self, now_ns: u64, assessment: &Assessment, evaluation: &EvaluationV1, findings: &[DetectionV1]) {
+        if let Some(offender) = &mut self.offender {
+            offender.learn(now_ns, assessment);
+        } else {
+            self.agent.risk.learn(now_ns, assessment);
+            self.agent.watch.count(assessment);
+        }
+        let overall = self.agent.overall_risk.assess(now_ns, evaluation, findings);
+        self.agent.overall_risk.learn(now_ns, &overall);
+    }
+
+    /// Returns the user or session that a rule would hold, or `None` if it would hold the agent.
+    fn offender_for(&self, rule: &QuarantineRuleFact) -> Option<&Offender> {
+        match rule.when {
+            QuarantineWhenFact::Finding { detector, .. } if is_aggregate(detector) => None,
+            _ => self.offender.as_ref(),
+        }
+    }
+}
+
+/// A hold that a decision places.
+#[derive(Clone, Copy)]
+pub(super) struct AutomaticHold {
+    pub hold: AgentHold,
+    /// [`ReasonV1::AutomaticHold`] for the agent, or [`ReasonV1::OffenderHoldPlaced`].
+    pub reason: ReasonV1,
+}
 
 impl Ledger {
-    /// Returns the rule that the action triggers, unless the agent already has a hold that is at
+    /// Returns the state of an action's user or session, or `None` if a violation counts against the
+    /// agent.
+    pub(super) fn offender(
+        &self,
+        now_ns: u64,
+        session: SessionKey,
+        user: KeyedId,
+        is_self_reported: bool,
+    ) -> Option<Offender> {
+        let requester = Requester::new(session.agent, session.id, user);
+        let mut offender = self.offenders.get(&requester, is_self_reported, now_ns)?;
+        if offender.risk.violations == 0 {
+            // Otherwise the first violation in a long session would mean a violation rate of 100 %.
+            offender.risk.judged = self.sessions.get(&session).map_or(0, |entry| entry.allowed.into());
+        }
+        Some(Offender { is_user: !user.is_none(), used_ns: now_ns, ..offender })
+    }
+
+    /// Returns the hold that the action triggers, unless its target already has a hold that is at
     /// least as strong. `verdict` is the combined result of all other checks.
-    pub(super) fn tripped(
+    pub(super) fn triggered_hold(
         &self,
         now_ns: u64,
         decide: &DecideV1,
-        agent: &AgentEntry,
+        profiles: &Profiles,
         assessment: &Assessment,
         findings: &[DetectionV1],
         verdict: Verdict,
-    ) -> Option<TriggeredRule> {
+    ) -> Option<AutomaticHold> {
+        let Profiles { agent, offender } = profiles;
+        // The hold refers to the audit leaf of this decision, which is the next leaf to be appended.
+        let permanent =
+            AgentHold { effect: HoldEffect::Block, until_ns: 0, leaf_index: self.next_leaf, group: None, rule: None };
+        if verdict == Verdict::Terminate {
+            let is_new = offender.as_ref()?.hold.is_none_or(|hold| hold.rule.is_some());
+            return is_new.then_some(AutomaticHold { hold: permanent, reason: ReasonV1::OffenderHoldPlaced(None) });
+        }
+        if agent.status == AgentStatus::Terminated {
+            return None;
+        }
+
         let input = RuleInput {
             now_ns,
-            watch: &agent.watch,
-            risk: &agent.risk,
+            watch: offender.as_ref().map_or(&agent.watch, |offender| &offender.watch),
+            risk: profiles.risk(),
             assessment,
             is_judged: verdict.is_allowed() || assessment.violates,
             of_text: &decide.evaluation.detections,
             of_behaviour: findings,
         };
-        let ends = agent.status == AgentStatus::Terminated || verdict == Verdict::Terminate;
-        let tripped = self.quarantine.tripped(decide.actor.tenant, &input).filter(|_| !ends)?;
-        let is_stronger = match agent.hold {
-            None => true,
-            Some(hold) => hold.effect == HoldEffect::Restrict && tripped.1.effect == HoldEffect::Block,
+        let is_stronger = |rule: &QuarantineRuleFact| {
+            let active = profiles.offender_for(rule).map_or(agent.hold, |offender| offender.hold);
+            active.is_none_or(|hold| verdict_of(rule.effect) > verdict_of(hold.effect))
         };
-        is_stronger.then_some(tripped)
+        let (number, rule) = self.quarantine.tripped(decide.actor.tenant, &input, is_stronger)?;
+
+        let until_ns = if rule.ttl_ns == 0 { 0 } else { now_ns.saturating_add(rule.ttl_ns) };
+        let reason = match profiles.offender_for(&rule) {
+            Some(_) => ReasonV1::OffenderHoldPlaced(Some(number)),
+            None => ReasonV1::AutomaticHold(number),
+        };
+        Some(AutomaticHold {
+            hold: AgentHold { effect: rule.effect, until_ns, rule: Some(number), ..permanent },
+            reason,
+        })
     }
 
-    /// Builds the hold for a triggered rule. The hold refers to the audit leaf of the current
-    /// decision, which is the next leaf to be appended.
-    pub(super) fn automatic_hold(&self, now_ns: u64, (rule, fact): TriggeredRule) -> AgentHold {
-        let until_ns = if fact.ttl_ns == 0 { 0 } else { now_ns.saturating_add(fact.ttl_ns) };
-        AgentHold { effect: fact.effect, until_ns, leaf_index: self.next_leaf, group: None, rule: Some(rule) }
+    /// Adds a triggered hold to the entry of its target.
+    pub(super) fn place_automatic_hold(&self, key: &AgentKey, profiles: &mut Profiles, new: AutomaticHold) {
+        if let (Some(offender), ReasonV1::OffenderHoldPlaced(_)) = (&mut profiles.offender, new.reason) {
+            return offender.set_hold(Some(new.hold));
+        }
+        // Quarantine rules are written by tenants. An automatic hold therefore has only the
+        // tenant's authority, and cannot weaken a hold from a cluster-wide administrator.
+        profiles.agent.place(self.merged_hold(key, profiles.agent.hold, new.hold, HoldAuthority::default()));
     }
 }

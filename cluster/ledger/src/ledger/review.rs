@@ -28,6 +28,7 @@ use nethical_protocol::limits::{APPROVAL_KEPT_S, APPROVAL_TTL_S_MAX};
 use nethical_protocol::{probe, sometimes};
 
 use super::expire::Timer;
+use super::quarantine::Profiles;
 use super::{ExpiredItem, ExpiredKindV1, Ledger};
 use crate::approval::{Approval, ApprovalKey};
 use crate::command::{
@@ -178,6 +179,7 @@ impl Ledger {
                     digest: decide.review.digest,
                     kind: decide.kind,
                     by_business_rule: decide.evaluation.by_business_rule,
+                    is_self_reported: decide.is_self_reported,
                     grounds: decide.review.grounds,
                     at_ns,
                     until_ns,
@@ -250,15 +252,20 @@ impl Ledger {
         }
     }
 
-    /// Adds a denied action to the agent's risk profile, as if policy had blocked it.
+    /// Adds a denied action to the risk profiles, as if policy had blocked it.
     fn count_denial(&mut self, denied: &Approval) {
-        let now_ns = self.now_ns;
-        let Some(agent) = self.agents.get_mut(&denied.agent) else { return };
+        let Some(agent) = self.agents.get(&denied.agent).copied() else { return };
+        let requester = Requester::new(denied.agent, denied.session, denied.user);
+        let offender = self.offender(self.now_ns, denied.session_key(), denied.user, denied.is_self_reported);
+        let mut profiles = Profiles { agent, offender };
         let blocked = EvaluationV1 { verdict: VerdictOrAllow(Verdict::Block), ..EvaluationV1::default() };
-        let assessment = agent.risk.assess(now_ns, &blocked, &[]);
+        let assessment = profiles.risk().assess(self.now_ns, &blocked, &[]);
         if assessment.affects_risk(denied.kind, Verdict::Block) {
-            agent.risk.learn(now_ns, &assessment);
-            agent.watch.count(&assessment);
+            profiles.learn(self.now_ns, &assessment, &blocked, &[]);
+            self.agents.insert(denied.agent, profiles.agent);
+            if let Some(offender) = profiles.offender {
+                self.offenders.put(requester, offender);
+            }
         }
     }
 

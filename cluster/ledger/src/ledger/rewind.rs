@@ -21,12 +21,13 @@ impl Ledger {
         }
         let clamp = |at_ns: &mut u64| *at_ns = now_ns.min(*at_ns);
         self.retention.rewind(self.tenants.keys().copied(), self.now_ns, now_ns);
-        for agent in self.agents.values_mut().filter(|agent| agent.last_ns.max(agent.risk.at_ns) > now_ns) {
+        for agent in self.agents.values_mut().filter(|agent| agent.last_ns.max(agent.overall_risk.at_ns) > now_ns) {
             // Reset the behaviour profile and the quarantine counters, because both count events in
             // time windows.
             (agent.behaviour, agent.watch) = Default::default();
-            let times = [&mut agent.first_ns, &mut agent.last_ns, &mut agent.risk.at_ns];
-            times.into_iter().chain(&mut agent.risk.recent_ns).for_each(clamp);
+            [&mut agent.first_ns, &mut agent.last_ns].into_iter().for_each(clamp);
+            agent.risk.rewind(now_ns);
+            agent.overall_risk.rewind(now_ns);
         }
         for bucket in self.quota.buckets.values_mut() {
             match bucket {
@@ -44,6 +45,7 @@ impl Ledger {
         }
         self.approvals.rewind(now_ns);
         self.sessions.rewind(now_ns);
+        self.offenders.rewind(now_ns);
         self.ownership.arrivals_ns.iter_mut().for_each(clamp);
         self.rewind_released(now_ns);
         self.now_ns = now_ns;

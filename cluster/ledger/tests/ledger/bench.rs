@@ -119,6 +119,7 @@ impl Bench {
             is_critical: false,
             has_asked: false,
             named_user: KeyedId::NONE,
+            is_self_reported: true,
             sealing: None,
             marks: None,
             destinations: Vec::new(),

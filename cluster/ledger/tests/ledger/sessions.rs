@@ -3,13 +3,14 @@
 use nethical_ledger::agent::behaviour::{EXFILTRATION, label_bits};
 use nethical_ledger::command::{DecideV1, HeaderV1, TaintUpdateV1, VerdictOrAllow};
 use nethical_ledger::ledger::Ledger;
-use nethical_ledger::outcome::{OutcomeV1, ReasonV1, Stale};
+use nethical_ledger::outcome::{DecidedV1, OutcomeV1, ReasonV1, Stale};
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::control::{ControlFact, LimitFact, LimitKind};
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{KeyedId, LimitNumber};
 use nethical_protocol::limits::{
-    APPROVALS_PENDING_PER_USER_MAX, RESERVATIONS_PER_USER_MAX, SESSION_IDLE_S, SESSIONS_BYTES_MAX,
+    APPROVALS_PENDING_PER_USER_MAX, OFFENDERS_PER_GROUP_MAX, RESERVATIONS_PER_USER_MAX, SESSION_IDLE_S,
+    SESSIONS_BYTES_MAX,
 };
 
 use crate::bench::{Bench, SECOND_NS, id};
@@ -144,4 +145,55 @@ fn a_cluster_wide_limit_counts_a_call_but_not_its_result() {
     assert_eq!((result.verdict, result.quota.len()), (Verdict::Allow, 0));
     let call = bench.apply(HeaderV1::Decide(action(&bench, 0)));
     assert!(matches!(call.outcome, OutcomeV1::LeaseShort(_)), "{call:?}");
+}
+
+/// Decides an action that policy gave `verdict`, after `edit` has changed its caller or ids.
+fn attempt(bench: &mut Bench, customer: usize, verdict: Verdict, edit: fn(&mut DecideV1)) -> DecidedV1 {
+    let mut decide = DecideV1 { is_self_reported: false, ..action(bench, customer) };
+    edit(&mut decide);
+    decide.agent_version = bench.ledger.policy_view(&decide.requester(), decide.is_self_reported).version;
+    decide.evaluation.verdict = VerdictOrAllow(verdict);
+    bench.decide(decide)
+}
+
+#[test]
+fn violations_count_against_the_user_or_session_unless_the_agent_chose_the_ids() {
+    let check = |edit: fn(&mut DecideV1), is_shared: bool| {
+        let mut bench = Bench::ready();
+        attempt(&mut bench, 0, Verdict::Terminate, edit);
+        bench.ledger = Ledger::from_bytes(&bench.ledger.to_bytes().expect("a snapshot")).expect("a ledger");
+
+        assert_eq!(attempt(&mut bench, 0, Verdict::Allow, edit).verdict, Verdict::Block);
+        let other = attempt(&mut bench, 1, Verdict::Allow, edit);
+        assert_eq!((other.verdict == Verdict::Block, other.risk > 0), (is_shared, is_shared));
+        assert_eq!(bench.ledger.agent_view(&bench.decision("a").actor).violations, 1);
+    };
+    check(|_| {}, false);
+    check(|decide| decide.user = id(""), false);
+    check(|decide| decide.user = id("eve"), true);
+    check(|decide| decide.is_self_reported = true, true);
+}
+
+#[test]
+fn a_first_violation_weighs_less_in_a_long_session() {
+    let mut bench = Bench::ready();
+    bench.decide(observation(&bench, 0, 1));
+    for _ in 0..10 {
+        attempt(&mut bench, 0, Verdict::Allow, |_| {});
+    }
+    let [long, new] = [0, 1].map(|customer| attempt(&mut bench, customer, Verdict::Block, |_| {}).risk);
+    assert!(long < new, "{long} {new}");
+}
+
+#[test]
+fn a_full_table_keeps_its_offenders_and_counts_new_ones_against_the_agent() {
+    let mut bench = Bench::ready();
+    let capacity = OFFENDERS_PER_GROUP_MAX / 2;
+    for customer in 0..=capacity {
+        attempt(&mut bench, customer, Verdict::Block, |_| {});
+    }
+    assert_eq!(bench.ledger.offenders().count(), capacity);
+    for customer in [0, capacity] {
+        assert!(attempt(&mut bench, customer, Verdict::Allow, |_| {}).risk > 0);
+    }
 }

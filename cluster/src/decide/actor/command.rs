@@ -130,7 +130,7 @@ impl Builder {
             action.kind == ActionKind::ModelCall && is_hard_capped(leader_state, &view, tenant, &subject);
         let (costs, reserve_ttl_s, billing) = self.costs(&view, tenant, action, Terms { has_hard_cap, now_ns })?;
         let AppliedFacts { log, policy, control_rev, agent_version, agent, shown, destinations } =
-            AppliedFacts::read(leader_state, &subject);
+            AppliedFacts::read(leader_state, &subject, action.is_self_reported);
         let (policy, bundles, patterns_rev) = active_bundles(&view, policy, control_rev, &actor)?;
         let capacity =
             QuotaHeadroom { leader_state, view: &view, tenant: &tenant.spec.tenant, subject: &subject, costs: &costs };
@@ -181,6 +181,7 @@ impl Builder {
             tool: tool.id,
             user: subject.user,
             named_user: self.id(tenant, "user", &action.user),
+            is_self_reported: action.is_self_reported,
             region: subject.region,
             resource: resource_id(tenant, action),
             kind: action.kind,
@@ -311,11 +312,11 @@ struct AppliedFacts {
 }
 
 impl AppliedFacts {
-    fn read(leader_state: &LeaderState, subject: &Subject<'_>) -> Self {
+    fn read(leader_state: &LeaderState, subject: &Subject<'_>, is_self_reported: bool) -> Self {
         let machine = leader_state.machine().lock();
         let actor = &subject.actor;
         let ledger = &machine.ledger;
-        let facts = machine.ledger.agent_view(actor);
+        let facts = ledger.policy_view(&Requester::new(*actor, subject.session, subject.user), is_self_reported);
         let status = facts.status;
         let tier = facts.tier;
         let epoch = facts.epoch;
@@ -323,7 +324,7 @@ impl AppliedFacts {
             log: machine.log(),
             policy: ledger.policy(),
             control_rev: ledger.control_revision(),
-            agent_version: if buggify!("actor.stale-version") { [0; 8] } else { ledger.agent_version(actor) },
+            agent_version: if buggify!("actor.stale-version") { [0; 8] } else { facts.version },
             agent: PolicyFactsV1 { status, tier, risk: facts.risk, epoch, ..PolicyFactsV1::default() },
             shown: ledger.session(&SessionKey::new(*actor, subject.session, subject.user)),
             destinations: ledger.known_destinations(actor),

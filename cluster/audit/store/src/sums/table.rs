@@ -105,7 +105,12 @@ fn causes(verdict: u8, is_by_policy: bool, rules: &[[u8; 8]], reasons: &[(u8, u6
         reason::QUOTA_EXCEEDED | reason::COST_ABOVE_CAP | reason::COUNTERS_FULL | reason::UNPRICED => {
             Some(VerdictCause::Limit(*number as u32))
         }
-        reason::AGENT_STATE | reason::AGENT_HOLD | reason::HOLD | reason::AUTOMATIC_HOLD => Some(VerdictCause::Hold),
+        reason::AGENT_STATE
+        | reason::AGENT_HOLD
+        | reason::HOLD
+        | reason::AUTOMATIC_HOLD
+        | reason::OFFENDER_HOLD_PLACED
+        | reason::OFFENDER_HOLD => Some(VerdictCause::Hold),
         reason::RESERVATIONS_FULL | reason::APPROVALS_FULL | reason::SESSION_EVICTED => Some(VerdictCause::Other),
         _ => None,
     });

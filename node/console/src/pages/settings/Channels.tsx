@@ -37,6 +37,7 @@ const EVENTS: Record<Exclude<Schemas["EventType"], "channel.test">, string> = {
   "hold.lifted": "Hold lifted",
   "agent.quarantined": "Agent put on hold",
   "agent.terminated": "Agent terminated",
+  "user.quarantined": "User or session quarantined",
   "agent.released": "Agent released",
   "limit.warning": "Budget nearly exhausted",
   "limit.exhausted": "Budget exhausted",

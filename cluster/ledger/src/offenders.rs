@@ -1,0 +1,138 @@
+//! The risk profiles and automatic holds of users and sessions.
+//!
+//! A violation counts against the action's user, or else its session, so that one customer cannot get
+//! an agent restricted or quarantined for all others. A user or session is stored from its first
+//! violation or automatic hold, and is then called an *offender*.
+//!
+//! A violation counts against the agent instead if:
+//! - the action has neither a user nor a session;
+//! - the caller is the agent itself, which could escape its history by choosing a new session id; or
+//! - the table is full. Evicting an offender would make its next verdict more permissive.
+
+use nethical_protocol::ids::{GroupId, KeyedId};
+use nethical_protocol::limits::{OFFENDERS_PER_GROUP_MAX, SESSION_IDLE_S};
+use nethical_protocol::probe;
+
+use crate::agent::quarantine::RuleCounters;
+use crate::agent::risk::{Assessment, RiskProfile};
+use crate::agent::{AgentHold, AgentKey};
+use crate::command::Requester;
+use crate::share::{FairMap, TenantOwned};
+
+const RETENTION_NS: u64 = SESSION_IDLE_S * 1_000_000_000;
+
+/// The stored state of one user or session of an agent.
+#[derive(Debug, Clone, Copy, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct Offender {
+    /// Whether this is a user rather than a session.
+    pub is_user: bool,
+    pub(crate) risk: RiskProfile,
+    pub(crate) watch: RuleCounters,
+    /// The automatic hold, which may have expired. It has no `rule` if policy terminated the offender.
+    pub(crate) hold: Option<AgentHold>,
+    /// Log time of the latest action, in nanoseconds.
+    pub(crate) used_ns: u64,
+}
+
+impl Offender {
+    /// Returns the hold that is active at `now_ns`.
+    pub fn hold_at(&self, now_ns: u64) -> Option<AgentHold> {
+        self.hold.filter(|hold| hold.until_ns == 0 || now_ns < hold.until_ns)
+    }
+
+    /// Places or lifts the hold. Earlier violations cannot trigger another one.
+    pub(crate) fn set_hold(&mut self, hold: Option<AgentHold>) {
+        self.hold = hold;
+        self.watch = RuleCounters::default();
+    }
+
+    pub(crate) fn learn(&mut self, now_ns: u64, assessment: &Assessment) {
+        self.risk.learn(now_ns, assessment);
+        self.watch.count(assessment);
+    }
+
+    /// Returns `true` if the offender has no hold and no recent violation, or is an expired session.
+    fn is_obsolete(&self, now_ns: u64) -> bool {
+        let is_old = |at_ns: u64| now_ns.saturating_sub(at_ns) >= RETENTION_NS;
+        if self.hold_at(now_ns).is_some() {
+            return !self.is_user && is_old(self.used_ns);
+        }
+        self.risk.violations == 0 || is_old(self.risk.recent_ns[0])
+    }
+}
+
+impl TenantOwned<Offender> for Requester {
+    fn tenant(&self, _: &Offender) -> KeyedId {
+        self.agent.tenant
+    }
+}
+
+/// All offenders of a partition.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct OffenderTable {
+    pub entries: FairMap<Requester, Offender>,
+    /// The last offender that [`OffenderTable::sweep`] visited.
+    pub swept_to: Option<Requester>,
+}
+
+impl OffenderTable {
+    /// Returns a requester's state at `now_ns`, which is empty before its first violation. Returns
+    /// `None` if its violations count against the agent.
+    pub fn get(&self, requester: &Requester, is_self_reported: bool, now_ns: u64) -> Option<Offender> {
+        if requester.id.is_none() || is_self_reported || probe::planted("users-share-risk") {
+            return None;
+        }
+        let Some(mut offender) = self.entries.get(requester).copied() else {
+            let has_room = self.entries.tenants().admits(requester.agent.tenant, OFFENDERS_PER_GROUP_MAX);
+            return has_room.then(Offender::default);
+        };
+        if offender.hold != offender.hold_at(now_ns) {
+            offender.set_hold(None);
+        }
+        Some(offender)
+    }
+
+    /// Stores a requester's state, unless it has neither a violation nor a hold.
+    pub fn put(&mut self, requester: Requester, offender: Offender) {
+        if offender.risk.violations > 0 || offender.hold.is_some() {
+            self.entries.insert(requester, offender);
+        }
+    }
+
+    /// Lifts the automatic holds on a user or session for all agents of a tenant.
+    pub fn release(&mut self, tenant: KeyedId, id: KeyedId) {
+        for (requester, offender) in self.entries.range_mut(..) {
+            if requester.agent.tenant == tenant && requester.id == id {
+                offender.set_hold(None);
+            }
+        }
+    }
+
+    /// Visits the next `count` offenders in round-robin order, and deletes the obsolete ones.
+    pub fn sweep(&mut self, now_ns: u64, count: usize) {
+        self.swept_to = self.entries.sweep(self.swept_to, count, |_, offender, _| offender.is_obsolete(now_ns));
+    }
+
+    /// Removes and returns the offenders of the agents that `is_moved` selects. `source` is this
+    /// partition, whose audit log keeps the records of their holds.
+    pub fn split_off(&mut self, is_moved: impl Fn(&AgentKey) -> bool, source: GroupId) -> Self {
+        let moved: Vec<Requester> = self.entries.keys().filter(|key| is_moved(&key.agent)).copied().collect();
+        let mut part = Self::default();
+        for requester in moved {
+            let Some(mut offender) = self.entries.remove(&requester) else { continue };
+            if let Some(hold) = &mut offender.hold {
+                hold.group.get_or_insert(source);
+            }
+            part.entries.insert(requester, offender);
+        }
+        part
+    }
+
+    /// Clamps the times of past events after log time has been set back to `now_ns`.
+    pub fn rewind(&mut self, now_ns: u64) {
+        for offender in self.entries.values_mut() {
+            offender.used_ns = offender.used_ns.min(now_ns);
+            offender.risk.rewind(now_ns);
+        }
+    }
+}

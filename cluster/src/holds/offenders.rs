@@ -1,0 +1,79 @@
+//! Names and lifts the automatic holds on users and sessions (see [`nethical_ledger::offenders`]).
+//!
+//! A user may be held by several agents in different partitions, so a release is sent to all
+//! partitions through the control group.
+
+use std::sync::Arc;
+
+use hex::FromHex;
+
+use nethical_protocol::action::Action;
+use nethical_protocol::control::{ControlAck, HoldScope};
+use nethical_protocol::error::Problem;
+use nethical_protocol::ids::{KeyedId, NodeId};
+
+use crate::control::change::submit_change_as;
+use crate::holds::Holds;
+use crate::holds::leader::TIMEOUT;
+use crate::holds::messages::{OffenderHoldRequestV1, OffenderHoldResponseV1, OffenderV1};
+use crate::replicas::leaders::{call_owners, check_handoffs_known, confirmed_local_leader};
+use crate::rules::ControlCommandV1;
+use crate::rules::view::Tenant;
+
+/// Marks a keyed id that stands for a name which is redacted, erased or expired.
+const UNNAMED_PREFIX: &str = "unnamed:";
+
+/// Returns the scope under which an automatic hold is listed and lifted. `action` is the recorded
+/// action that triggered the hold, if it is readable.
+pub fn scope_of(tenant: &Tenant, offender: &OffenderV1, action: Option<&Action>) -> HoldScope {
+    let name = |purpose: &str, recorded: Option<&String>| match recorded {
+        Some(name) if keyed_id(tenant, purpose, name) == offender.id => name.clone(),
+        _ => format!("{UNNAMED_PREFIX}{}", hex::encode(offender.id.0)),
+    };
+    let tenant = tenant.spec.tenant.clone();
+    if offender.is_user {
+        HoldScope::User { tenant, user: name("user", action.map(|action| &action.user)) }
+    } else {
+        HoldScope::Session { tenant, session: name("session", action.map(|action| &action.session)) }
+    }
+}
+
+fn keyed_id(tenant: &Tenant, purpose: &str, name: &str) -> KeyedId {
+    let unnamed = name.strip_prefix(UNNAMED_PREFIX).and_then(|digits| <[u8; 16]>::from_hex(digits).ok());
+    unnamed.map_or_else(|| tenant.keys.keyed_id(purpose, name), KeyedId)
+}
+
+/// Lifts the automatic holds on a scope. Returns `None` if it is known to have none.
+pub async fn release(holds: &Arc<Holds>, by: &str, scope: &HoldScope) -> Result<Option<ControlAck>, Problem> {
+    let (tenant, purpose, name) = match scope {
+        HoldScope::User { tenant, user } => (tenant, "user", user),
+        HoldScope::Session { tenant, session } => (tenant, "session", session),
+        _ => return Ok(None),
+    };
+    let Some(tenant) = holds.rules.view().tenant(tenant).cloned() else { return Ok(None) };
+    let id = keyed_id(&tenant, purpose, name);
+
+    let partitions = holds.topology.now().partitions_of_tenant(&tenant.spec);
+    let request = |group, ended_below| OffenderHoldRequestV1 { group, ended_below, tenant: tenant.id, id };
+    let (responses, unreachable) = call_owners(&holds.replicas, &partitions, request, TIMEOUT).await;
+    if unreachable.is_empty() && responses.values().all(Option::is_none) {
+        return Ok(None);
+    }
+    let command = ControlCommandV1::ReleaseOffender { tenant: tenant.spec.tenant.clone(), id };
+    submit_change_as(&holds.control, by, command).await.map(Some)
+}
+
+impl OffenderHoldRequestV1 {
+    /// Looks for an active hold, after confirming with a quorum that this node is the leader.
+    pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> OffenderHoldResponseV1 {
+        let (replica, _) = confirmed_local_leader(&holds.replicas, self.group, TIMEOUT).await?;
+        let now_ns = holds.env.clock.wall_ns();
+        let machine = replica.machine.lock();
+        check_handoffs_known(&machine.ledger, self.ended_below)?;
+        let mut matching = machine
+            .ledger
+            .offenders()
+            .filter(|(requester, _)| requester.agent.tenant == self.tenant && requester.id == self.id);
+        Ok(matching.find_map(|(_, offender)| offender.hold_at(now_ns)))
+    }
+}
