@@ -21,7 +21,7 @@ use nethical_protocol::limits::SESSION_IDLE_S;
 use nethical_protocol::{probe, sometimes};
 
 use crate::agent::AgentKey;
-use crate::agent::behaviour::SessionLabels;
+use crate::agent::behaviour::{RepeatRun, SessionLabels};
 use crate::command::DecideV1;
 use crate::taint::Session;
 
@@ -74,6 +74,7 @@ pub(crate) struct SessionEntry {
     /// Number of allowed actions, other than observations.
     pub allowed: u32,
     pub labels: SessionLabels,
+    pub repeats: RepeatRun,
     /// Copy-on-write, so that actors and snapshots can read it without the ledger's lock.
     pub taint: Arc<Session>,
 }
@@ -132,6 +133,7 @@ impl SessionTable {
         if verdict.is_allowed() && decide.kind != ActionKind::Observation {
             entry.allowed = entry.allowed.saturating_add(1);
         }
+        entry.repeats.judge(now_ns, decide.request.content);
         entry.labels.add(now_ns, labels);
         if !decide.user.is_none() {
             entry.user = decide.user;

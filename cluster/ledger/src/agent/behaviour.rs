@@ -120,6 +120,9 @@ pub struct ActionSample {
     pub resource: KeyedId,
     /// Labels of the data that the session has read before, as bits of [`LABELS`].
     pub session_labels: u16,
+    /// Severity of repetition within the session. The calls of other sessions would hide it from the
+    /// agent's profile.
+    pub session_repetition: Option<u16>,
     /// Properties of the action's content, such as its size, which were extracted when the action
     /// was evaluated.
     pub facts: ActionFactsV1,
@@ -150,7 +153,7 @@ impl Behaviour {
             (GROWTH, self.sizes.check_growth(seen)),
             (DRIFT, self.mix.judge()),
             (EXFILTRATION, labels::exfiltration(seen)),
-            (REPETITION, self.again.judge(now_ns, seen)),
+            (REPETITION, self.again.judge(now_ns, seen.content).max(seen.session_repetition)),
         ];
         let found = found.into_iter().filter_map(|(detector, severity)| Some((detector, severity?)));
         found.map(|(detector, severity)| DetectionV1 { detector, severity }).collect()
@@ -163,12 +166,6 @@ impl Behaviour {
         self.pace.learn();
         self.sizes.learn(seen);
         self.mix.learn(seen);
-    }
-
-    /// Predicts the agent's count of consecutive repeated calls, assuming that its next action has
-    /// this content and arrives at `now_ns`.
-    pub fn run_with(&self, now_ns: u64, content: [u8; 8]) -> u16 {
-        self.again.run_with(now_ns, content)
     }
 }
 
@@ -188,7 +185,7 @@ const PAUSE_NS: u64 = 10_000_000_000;
 const RUNS: [u16; 3] = [20, 50, 100];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-struct RepeatRun {
+pub(crate) struct RepeatRun {
     /// Fingerprints of the last distinct calls, most recent first.
     known: [u32; KNOWN],
     /// Number of calls in the current run, including the first.
@@ -200,9 +197,9 @@ struct RepeatRun {
 impl RepeatRun {
     /// Counts a call, whether or not it is allowed, and returns the severity if the run is long
     /// enough to report.
-    pub fn judge(&mut self, now_ns: u64, seen: &ActionSample) -> Option<u16> {
-        self.run = self.run_with(now_ns, seen.content);
-        let call = fingerprint(seen.content);
+    pub fn judge(&mut self, now_ns: u64, content: [u8; 8]) -> Option<u16> {
+        self.run = self.run_with(now_ns, content);
+        let call = fingerprint(content);
         let position = self.known.iter().position(|known| *known == call).unwrap_or(KNOWN - 1);
         self.known.copy_within(..position, 1);
         self.known[0] = call;
@@ -212,7 +209,7 @@ impl RepeatRun {
     }
 
     /// Returns the length that the run would have if the next call had this content.
-    pub fn run_with(&self, now_ns: u64, content: [u8; 8]) -> u16 {
+    fn run_with(&self, now_ns: u64, content: [u8; 8]) -> u16 {
         let goes_on = self.known.contains(&fingerprint(content)) && now_ns.saturating_sub(self.at_ns) < PAUSE_NS;
         if goes_on { self.run.saturating_add(1) } else { 1 }
     }

@@ -151,8 +151,13 @@ impl Ledger {
     ) -> PendingDecision {
         let offender = self.offender(now_ns, decide.session_key(), decide.user, decide.is_self_reported);
         let mut profiles = Profiles { agent, offender };
-        let session_labels = self.sessions.get(&decide.session_key()).map_or(0, |entry| entry.labels.at(now_ns));
-        let findings = profiles.agent.behaviour.judge(now_ns, &ActionSample { session_labels, ..sample_of(decide) });
+        let mut sample = sample_of(decide);
+        if let Some(session) = self.sessions.get(&decide.session_key()) {
+            let mut repeats = session.repeats;
+            sample.session_repetition = repeats.judge(now_ns, sample.content);
+            sample.session_labels = session.labels.at(now_ns);
+        }
+        let findings = profiles.agent.behaviour.judge(now_ns, &sample);
         let assessment = profiles.risk().assess(now_ns, &decide.evaluation, &findings);
         let holds = judgement.holds();
         let is_full = decide.reserves() && !self.may_reserve(decide, &holds);
@@ -310,6 +315,7 @@ pub(super) fn sample_of(decide: &DecideV1) -> ActionSample {
         tool: decide.tool,
         resource: decide.resource,
         session_labels: 0,
+        session_repetition: None,
         facts: decide.evaluation.facts,
         content: decide.request.content,
     }

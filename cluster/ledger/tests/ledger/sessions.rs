@@ -197,3 +197,18 @@ fn a_full_table_keeps_its_offenders_and_counts_new_ones_against_the_agent() {
         assert!(attempt(&mut bench, customer, Verdict::Allow, |_| {}).risk > 0);
     }
 }
+
+#[test]
+fn the_calls_of_other_users_do_not_hide_a_loop() {
+    let mut bench = Bench::ready();
+    bench.decide(observation(&bench, 0, 1));
+    let mut verdict = |customer: usize, content: u8| {
+        let mut decide = action(&bench, customer);
+        decide.request.content = [content; 8];
+        bench.decide(decide).verdict
+    };
+    for round in 1..=50 {
+        assert_eq!(verdict(0, u8::MAX), if round < 50 { Verdict::Allow } else { Verdict::Restrict });
+        assert_eq!(verdict(1, round), Verdict::Allow);
+    }
+}

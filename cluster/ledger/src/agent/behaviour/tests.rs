@@ -54,7 +54,15 @@ pub(super) fn id(name: u64) -> KeyedId {
 
 fn seen(kind: ActionKind, tool: u64, resource: u64, bytes: u32) -> ActionSample {
     let facts = ActionFactsV1 { bytes, ..ActionFactsV1::default() };
-    ActionSample { kind, tool: id(tool), resource: id(1_000_000 + resource), session_labels: 0, facts, content: [0; 8] }
+    ActionSample {
+        kind,
+        tool: id(tool),
+        resource: id(1_000_000 + resource),
+        session_labels: 0,
+        session_repetition: None,
+        facts,
+        content: [0; 8],
+    }
 }
 
 /// Checks an action and adds it to the baseline, as the state machine does for an allowed action.
