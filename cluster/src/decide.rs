@@ -26,6 +26,7 @@ pub mod actor;
 pub mod agent_names;
 pub mod apply;
 pub mod external;
+pub mod grounds;
 pub mod keys;
 pub mod propose;
 pub mod replica;

@@ -16,6 +16,7 @@ use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use crate::control::caller::HoldAuthority;
+use crate::decision::EnforcementMode;
 use crate::error::{Code, Problem};
 use crate::ids::{ControlRevision, KeyedId, LimitNumber};
 use crate::is_default;
@@ -96,6 +97,9 @@ pub struct TenantSpec {
     /// The value that `agent_homes` will have once the cluster has checked and accepted the newly
     /// added rules. Ignored in requests.
     pub pending_agent_homes: Option<Vec<AgentHome>>,
+    /// In `observe` mode, only holds (kill switches) stop the tenant's actions. The verdicts of
+    /// policies, limits and quarantine rules are recorded but not enforced. Default: `enforce`.
+    pub mode: Option<EnforcementMode>,
     /// Redaction applied to actions before they are encrypted and stored. Default: none.
     pub storage_redaction: Option<Redaction>,
     /// Names of the detectors that are disabled for this tenant. Default: none.

@@ -64,6 +64,29 @@ word_enum! {
     }
 }
 
+word_enum! {
+    /// Whether the verdicts of a tenant or a rule take effect.
+    #[derive(Default)]
+    pub enum EnforcementMode {
+        /// Verdicts are enforced.
+        #[default]
+        Enforce = "enforce",
+        /// Verdicts are recorded as `observed`, but are not enforced.
+        Observe = "observe",
+    }
+}
+
+/// The stricter verdict that an action would have received without observe mode.
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
+pub struct Observed {
+    /// The verdict that was not enforced.
+    pub verdict: Verdict,
+    /// Reasons for that verdict.
+    pub reasons: Vec<Reason>,
+}
+
 /// One reason for the verdict.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
@@ -446,6 +469,9 @@ pub struct Decision {
     pub decision: String,
     /// Reasons for the verdict. The reason that caused the verdict comes first.
     pub reasons: Vec<Reason>,
+    /// The verdict that was not enforced because the tenant or a rule is in observe mode. Absent
+    /// unless it is stricter than `verdict`.
+    pub observed: Option<Observed>,
     /// Conditions that the caller must meet.
     pub obligations: Vec<Obligation>,
     /// The redacted arguments. Absent if no obligation requires redaction or nothing was redacted.

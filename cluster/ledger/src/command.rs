@@ -385,6 +385,8 @@ pub struct DecideV1 {
     pub named_user: KeyedId,
     /// Whether the caller is the agent itself, so that the user and session are unverified.
     pub is_self_reported: bool,
+    /// Whether the tenant is in observe mode. A change of the mode makes `patterns_rev` stale.
+    pub is_observed: bool,
     /// Keyed id of the region that the client specified, or otherwise of the node's region.
     pub region: KeyedId,
     /// Keyed id of the resource, or [`KeyedId::NONE`] if the action has none.
@@ -608,6 +610,8 @@ pub struct EvaluationV1 {
     /// Whether the action is blocked or escalated only by rules that read no danger or detector. It
     /// is then not a violation, even if an approver denies it.
     pub by_business_rule: bool,
+    /// The result including the rules in observe mode, if its verdict is stricter.
+    pub observed: Option<Box<ObservedRulesV1>>,
     /// Detector findings, sorted by detector number, followed by the dangers, most severe first.
     pub detections: Vec<DetectionV1>,
     /// Whether the action is privileged, that is, it runs code, acts on the system or updates a
@@ -619,6 +623,22 @@ pub struct EvaluationV1 {
     pub facts: ActionFactsV1,
     /// Effects of the action, as bits of `nethical_analysis::Effects`.
     pub effects: u16,
+}
+
+impl EvaluationV1 {
+    /// Returns the rules that would decide the action if all rules were enforced.
+    pub fn strictest_rules(&self) -> &[[u8; 8]] {
+        self.observed.as_ref().map_or(&self.rules, |observed| &observed.rules)
+    }
+}
+
+/// The result that policy would have if its rules in observe mode were enforced.
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct ObservedRulesV1 {
+    /// The policy verdict.
+    pub verdict: Verdict,
+    /// See [`EvaluationV1::rules`].
+    pub rules: Vec<[u8; 8]>,
 }
 
 /// A [`Verdict`] that defaults to `Allow`, so that evaluations can implement `Default`.

@@ -191,6 +191,8 @@ pub struct DecidedV1 {
     pub verdict: Verdict,
     /// Up to `REASONS_MAX` reasons for the verdict, most severe first.
     pub reasons: Vec<ReasonV1>,
+    /// The stricter verdict that would have applied without observe mode, and its reasons.
+    pub observed: Option<(Verdict, Vec<ReasonV1>)>,
     /// Status of the agent after the decision.
     pub status: AgentStatus,
     /// The agent's epoch after the decision. The epoch is incremented whenever the agent's status

@@ -189,6 +189,7 @@ pub fn evaluate_in_session<'a>(
             verdict: VerdictOrAllow(result.verdict),
             rules: result.rules,
             by_business_rule: result.by_business_rule,
+            observed: result.observed,
             ..found
         },
         obligations: result.obligations,

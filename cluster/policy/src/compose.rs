@@ -19,7 +19,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 
-use nethical_protocol::decision::{Obligation, Verdict};
+use nethical_ledger::command::ObservedRulesV1;
+use nethical_protocol::decision::{EnforcementMode, Obligation, Verdict};
 use nethical_protocol::limits::{APPROVAL_TTL_S_DEFAULT, REASONS_MAX};
 use nethical_protocol::sha256::Sha256;
 
@@ -56,6 +57,20 @@ enum Requirement<'a> {
 /// Builds the result from all matching rules. If a bundle lacks a required permit, `matched` must
 /// include its default deny rule. [`PolicyResult::matches`] is left empty.
 pub(super) fn compose(mut matched: Vec<&RuleText>) -> PolicyResult {
+    let is_enforced = |rule: &&RuleText| rule.mode == EnforcementMode::Enforce;
+    if matched.iter().all(is_enforced) {
+        return enforce(matched);
+    }
+
+    let PolicyResult { verdict, rules, .. } = enforce(matched.clone());
+    matched.retain(is_enforced);
+    let enforced = enforce(matched);
+    let observed = (verdict > enforced.verdict).then(|| Box::new(ObservedRulesV1 { verdict, rules }));
+    PolicyResult { observed, ..enforced }
+}
+
+/// Builds the result of enforcing these rules, whatever their mode.
+fn enforce(mut matched: Vec<&RuleText>) -> PolicyResult {
     let mut verdict = matched.iter().map(|rule| rule.verdict).max().unwrap_or(Verdict::Allow);
     if verdict < Verdict::Block && !requirements_fit(&matched) {
         matched.push(&*TOO_MANY_REQUIREMENTS);
@@ -87,6 +102,7 @@ pub(super) fn compose(mut matched: Vec<&RuleText>) -> PolicyResult {
         approval_ttl_s,
         escalated_by,
         by_business_rule,
+        observed: None,
         matches: Arc::default(),
     }
 }

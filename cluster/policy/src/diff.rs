@@ -29,7 +29,7 @@ pub struct RuleView {
 pub struct RuleChange {
     /// The rule's `@id`.
     pub rule: String,
-    /// The parts of the rule that differ: any of `effect`, `verdict`, `scope`, `conditions`,
+    /// The parts of the rule that differ: any of `effect`, `verdict`, `mode`, `scope`, `conditions`,
     /// `obligations`, `approvers`, `approval_ttl` and `reason`.
     pub what: Vec<&'static str>,
     /// The rule in the old bundle.
@@ -105,6 +105,7 @@ fn differences(was: &Statement, is: &Statement) -> Vec<&'static str> {
     let found = [
         ("effect", differs(&["effect"])),
         ("verdict", was.rule.verdict != is.rule.verdict),
+        ("mode", was.rule.mode != is.rule.mode),
         ("scope", differs(&["principal", "action", "resource"])),
         ("conditions", differs(&["conditions"])),
         ("obligations", was.rule.obligations != is.rule.obligations),

@@ -80,7 +80,7 @@ use nethical_protocol::sha256::Sha256;
 use nethical_analysis::detect::Detectors;
 use nethical_analysis::names::{canonical, with_server};
 use nethical_analysis::{Analysis, Danger, Memo, QueriedTools};
-use nethical_ledger::command::DetectionV1;
+use nethical_ledger::command::{DetectionV1, ObservedRulesV1};
 use nethical_ledger::outcome::RiskTier;
 use nethical_ledger::quota::band::QuotaLevel;
 use nethical_protocol::action::{Action, ActionKind};
@@ -207,6 +207,9 @@ pub struct PolicyResult {
     pub escalated_by: [u8; 32],
     /// Whether the action is blocked or escalated only by business rules.
     pub by_business_rule: bool,
+    /// The result including the rules in observe mode, if its verdict is stricter. The other public
+    /// fields ignore those rules.
+    pub observed: Option<Box<ObservedRulesV1>>,
     /// The indices of all matching rules, for use with [`Bundle::matched`]. The list is empty if
     /// this result combines the cluster's and a tenant's bundle.
     matches: Arc<[u16]>,

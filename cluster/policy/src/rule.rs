@@ -6,7 +6,7 @@ use cedar_policy::{Effect, Policy};
 use nethical_protocol::sha256::Sha256;
 
 use nethical_analysis::Danger;
-use nethical_protocol::decision::Verdict;
+use nethical_protocol::decision::{EnforcementMode, Verdict};
 use nethical_protocol::limits::{APPROVAL_TTL_S_MAX, GROUPS_MAX, NAME_BYTES_MAX};
 
 /// The id of the implicit rule that blocks an action when no permit matches. A policy may not use
@@ -68,6 +68,8 @@ pub struct RuleText {
     pub obligations: Vec<Arc<str>>,
     /// The value of `@verdict`, or the default verdict for the policy's effect.
     pub verdict: Verdict,
+    /// The value of `@mode`.
+    pub mode: EnforcementMode,
     /// Whether the rule depends on a danger or on a detector. All other rules are *business rules*.
     pub is_security_rule: bool,
     /// The value of `@approval_ttl`, which is the time limit for an approval in seconds, or 0 if
@@ -88,6 +90,7 @@ impl RuleText {
             reason,
             obligations,
             verdict: Verdict::Block,
+            mode: EnforcementMode::Enforce,
             approval_ttl_s,
             approvers,
             is_security_rule: false,
@@ -116,6 +119,10 @@ impl RuleText {
             note(Err(fault));
             Verdict::Block
         });
+        let mode = read_mode(policy).unwrap_or_else(|fault| {
+            note(Err(fault));
+            EnforcementMode::Enforce
+        });
         let obligations = read_obligations(policy.annotation("obligation")).unwrap_or_else(|fault| {
             note(Err(fault));
             Vec::new()
@@ -142,6 +149,7 @@ impl RuleText {
                 reason: reason.into(),
                 obligations,
                 verdict,
+                mode,
                 approval_ttl_s,
                 approvers,
                 is_security_rule: false,
@@ -190,8 +198,9 @@ impl AnnotationError {
 }
 
 fn unknown(key: &str) -> Option<AnnotationError> {
-    let is_known = ["id", "verdict", "obligation", "reason", "approval_ttl", "approvers"].contains(&key);
-    let known = "the supported annotations are @id, @verdict, @obligation, @reason, @approval_ttl and @approvers";
+    let is_known = ["id", "verdict", "mode", "obligation", "reason", "approval_ttl", "approvers"].contains(&key);
+    let known =
+        "the supported annotations are @id, @verdict, @mode, @obligation, @reason, @approval_ttl and @approvers";
     (!is_known).then(|| AnnotationError::new(key, format!("unknown annotation @{key}"), known))
 }
 
@@ -233,6 +242,21 @@ fn read_verdict(policy: &Policy) -> Result<Verdict, AnnotationError> {
         (Effect::Forbid, None) => Ok(Verdict::Block),
         (Effect::Forbid, Some("allow")) => Err(fault("allow", "forbid", of_forbid)),
         (Effect::Forbid, Some(word)) => Verdict::from_word(word).ok_or_else(|| fault(word, "forbid", of_forbid)),
+    }
+}
+
+fn read_mode(policy: &Policy) -> Result<EnforcementMode, AnnotationError> {
+    let Some(word) = policy.annotation("mode") else { return Ok(EnforcementMode::Enforce) };
+    match (EnforcementMode::from_word(word), policy.effect()) {
+        (None, _) => {
+            Err(AnnotationError::new("mode", format!("@mode({word:?}) is not valid"), "use enforce or observe"))
+        }
+        (Some(EnforcementMode::Observe), Effect::Permit) => Err(AnnotationError::new(
+            "mode",
+            "a permit cannot be in observe mode",
+            "to observe an allowlist, write it as `forbid … unless { … }`",
+        )),
+        (Some(mode), _) => Ok(mode),
     }
 }
 

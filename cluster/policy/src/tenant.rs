@@ -105,6 +105,7 @@ impl DecidingBundles {
         evaluated.evaluation.verdict = VerdictOrAllow(joint.verdict);
         evaluated.evaluation.rules = joint.rules;
         evaluated.evaluation.by_business_rule = joint.by_business_rule;
+        evaluated.evaluation.observed = joint.observed;
         evaluated.obligations = joint.obligations;
         evaluated.reasons = joint.reasons;
         evaluated.escalated_by = joint.escalated_by;
@@ -181,5 +182,17 @@ mod tests {
         assert_eq!((result.verdict, result.lifted), (Verdict::Escalate, Verdict::Restrict));
         assert_eq!((result.rules.len(), result.approval_ttl_s), (REASONS_MAX, 7_200));
         assert_eq!(result.obligations, [Arc::<str>::from("sandbox")]);
+    }
+
+    #[test]
+    fn an_observed_rule_neither_applies_nor_hides_the_enforced_ones() {
+        let cluster = format!("{ALL}{}", forbid("ask", r#"@verdict("escalate")"#));
+        let (result, ids) = judged(&cluster, &forbid("no", r#"@mode("observe") @obligation("notify")"#));
+        assert_eq!((result.verdict, ids.as_str(), result.obligations), (Verdict::Escalate, "ask", Vec::new()));
+        let observed = result.observed.expect("an observed verdict");
+        assert_eq!((observed.verdict, observed.rules), (Verdict::Block, vec![crate::rule_hash("tenant:no")]));
+
+        assert!(Bundle::parse(&format!(r#"@mode("observe") {ALL}"#)).is_err());
+        assert!(Bundle::parse(&forbid("no", r#"@mode("shadow")"#)).is_err());
     }
 }

@@ -53,6 +53,7 @@ pub(super) fn tenant(spec: &TenantSpec) -> TenantSpec {
         storage_redaction: unless_default(spec.storage_redaction),
         detectors_off: unless_default(spec.detectors_off),
         sla: unless_default(spec.sla),
+        mode: unless_default(spec.mode),
         text_search: unless_default(spec.text_search),
         time_zone: spec.time_zone.filter(|zone| zone != UTC),
         tool_aliases: unless_default(spec.tool_aliases),

@@ -205,6 +205,7 @@ impl Planner<'_> {
             storage_redaction = Default::default();
             detectors_off = Vec::new();
             sla = Default::default();
+            mode = Default::default();
             text_search = false;
             time_zone = export::UTC.to_owned();
             tool_aliases = Default::default();

@@ -34,6 +34,7 @@ use crate::decide::actor::request::{ActionRequest, ActorReply, Envelope, Message
 use crate::decide::actor::term::LeaderState;
 use crate::decide::agent_names::NameSighting;
 use crate::decide::apply::AppliedCommand;
+use crate::decide::grounds::Grounds;
 use crate::decide::propose::{Proposal, ProposalResult};
 
 pub mod agents;
@@ -265,7 +266,7 @@ fn complete(
     actor: &ActorRef<Message>,
     mut request: ActionRequest,
     result: ProposalResult,
-    grounds: Vec<String>,
+    grounds: Grounds,
 ) {
     if let Ok((entry, at)) = &result
         && let OutcomeV1::LeaseShort(short) = &entry.results[*at].outcome

@@ -21,8 +21,8 @@ use nethical_protocol::api::EventType;
 use nethical_protocol::control::{KeyPart, LimitKind};
 use nethical_protocol::decision::dry_run::DryRunResult;
 use nethical_protocol::decision::{
-    AgentStatus, AgentSummary, ApprovalRef, AuditPosition, Decision, LimitMode, Obligation, QuotaState, Reason,
-    Reservation, Revision, Risk, RiskFactor, SettledQuota, Settlement, Verdict, legacy_verdict,
+    AgentStatus, AgentSummary, ApprovalRef, AuditPosition, Decision, LimitMode, Obligation, Observed, QuotaState,
+    Reason, Reservation, Revision, Risk, RiskFactor, SettledQuota, Settlement, Verdict, legacy_verdict,
 };
 use nethical_protocol::detector::DetectorFailure;
 use nethical_protocol::error::{Code, Problem};
@@ -96,6 +96,7 @@ pub fn decision_of(
         allowed: dry_run.would_allow,
         decision: legacy_verdict(dry_run.verdict, dry_run.agent.state).to_owned(),
         reasons: dry_run.reasons,
+        observed: dry_run.observed,
         obligations: dry_run.obligations,
         transform: None,
         risk: dry_run.risk,
@@ -151,6 +152,7 @@ pub fn dry_run_of(
         would_allow: verdict.is_allowed(),
         always_blocked: false,
         reasons: reasons.chain(remarks.into_iter().flatten()).collect(),
+        observed: observed(view, foretold),
         obligations,
         risk: risk(foretold, explain),
         agent: AgentSummary { state: AgentStatus::ALL[usize::from(foretold.status).min(3)], epoch: foretold.epoch },
@@ -158,6 +160,14 @@ pub fn dry_run_of(
         retry_after_ms: wait_ns.map(|wait_ns| wait_ns.div_ceil(1_000_000)),
         revision: revision(view, foretold),
     }
+}
+
+/// Returns the verdict that was not enforced, with the reasons that the caller would have received.
+fn observed(view: &ControlView, recorded: &DecisionLeaf) -> Option<Observed> {
+    let observed = recorded.observed.as_ref()?;
+    let if_enforced = DecisionLeaf { rules: observed.rules.clone(), ..recorded.clone() };
+    let reasons = observed.reasons.iter().filter_map(|&(kind, number)| reason_text(view, &if_enforced, kind, number));
+    Some(Observed { verdict: Verdict::ALL[usize::from(observed.verdict).min(4)], reasons: reasons.collect() })
 }
 
 /// How directly a reason explains the verdict. Reasons are listed in this order.

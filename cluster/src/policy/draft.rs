@@ -11,7 +11,7 @@ use nethical_policy::layer::Layered;
 use nethical_policy::{AgentFacts, Bundle, DecidingBundles, LocalTime, PolicyError, evaluate_action};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::api::{PolicyCheck, PolicyDraft, PolicyProblem, TrialAction, check_bytes};
-use nethical_protocol::decision::{AgentStatus, Verdict};
+use nethical_protocol::decision::{AgentStatus, EnforcementMode, Verdict};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::POLICY_BYTES_MAX;
 
@@ -127,7 +127,13 @@ impl Trial<'_> {
             "" => rule.id.to_string(),
             reason => format!("{}: {reason}", rule.id),
         });
-        (evaluated.evaluation.verdict.0, reasons.collect())
+        let observed = evaluated.evaluation.observed.iter().flat_map(|observed| &observed.rules);
+        let observed = observed
+            .filter_map(|rule| self.bundles.describe(*rule))
+            .filter(|rule| rule.mode == EnforcementMode::Observe);
+        let observed =
+            observed.map(|rule| format!("{} would {}, but is in observe mode", rule.id, rule.verdict.as_str()));
+        (evaluated.evaluation.verdict.0, reasons.chain(observed).collect())
     }
 
     fn blocks_everything(&self, tenant: Option<&str>) -> bool {

@@ -162,6 +162,7 @@ fn settings(now: &TenantSpec, then: &TenantSpec) -> Vec<Step> {
         home: _,
         pending_agent_homes: _,
         agent_homes,
+        mode,
         storage_redaction,
         detectors_off,
         sla,
@@ -186,7 +187,7 @@ fn settings(now: &TenantSpec, then: &TenantSpec) -> Vec<Step> {
         )+};
     }
     revert!(storage_redaction or Default::default, detectors_off or Vec::new, sla or Default::default);
-    revert!(privacy_mode or Default::default, text_search or bool::default);
+    revert!(mode or Default::default, privacy_mode or Default::default, text_search or bool::default);
     revert!(time_zone or || "UTC".to_owned(), tool_aliases or Default::default);
     steps.extend(retention_steps(&unchanged, now.retention.unwrap_or_default(), retention.unwrap_or_default()));
     steps.extend(tier_step(&unchanged, now.tier_ages.unwrap_or_default(), tier_ages.unwrap_or_default()));

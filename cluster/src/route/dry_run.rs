@@ -28,7 +28,7 @@ use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::leaf;
 use crate::decide::reply::{NameSources, dry_run_of, missing_user, name_unpriced};
 use crate::replicas::leaders::{call_leader, confirmed_local_leader, wrong_partition_error};
-use crate::route::here::{add_danger_reasons, agent_capacity_error};
+use crate::route::here::agent_capacity_error;
 use crate::route::messages::{DryRunRequestV1, DryRunResponseV1};
 use crate::route::{Decider, GroupBatch, Router, Split};
 
@@ -244,7 +244,7 @@ fn judge(
                 let mut dry_run = dry_run_of(words, &action.request_id, &foretold, action.explain);
                 name_unpriced(&mut dry_run.reasons, &view, &action.name);
                 dry_run.reasons.extend(missing_user(&view, action, &dry_run.quota));
-                add_danger_reasons(&mut dry_run.reasons, grounds);
+                grounds.add_to(&mut dry_run.reasons, dry_run.observed.as_mut());
                 dry_run.always_blocked =
                     view.bundles_of(&foretold).is_some_and(|found| found.bars(action, &foretold.rules));
                 return Ok(dry_run);

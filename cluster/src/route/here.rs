@@ -18,7 +18,7 @@ use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_env::{self, run_blocking, timeout};
 use nethical_ledger::outcome::OutcomeV1;
 use nethical_protocol::action::Action;
-use nethical_protocol::decision::{Decision, ItemAnswer, Reason};
+use nethical_protocol::decision::{Decision, ItemAnswer};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;
@@ -149,7 +149,7 @@ async fn answer(
                         name_unpriced(&mut decision.reasons, &router.rules.view(), &asked.action.name);
                         decision.reasons.extend(missing_user(&router.rules.view(), &asked.action, &decision.quota));
                     }
-                    add_danger_reasons(&mut decision.reasons, grounds);
+                    grounds.add_to(&mut decision.reasons, decision.observed.as_mut());
                     if !decision.obligations.is_empty() {
                         decided = with_transform(router, &asked, decision.clone(), scan).boxed().await;
                     }
@@ -371,12 +371,6 @@ pub(super) fn agent_capacity_error() -> Problem {
     let detail = "the partition cannot add another agent for this tenant, because too many of the tenant's agents \
         are under a hold, are terminated, or were denied in the last hour; release some of them";
     Problem::new(Code::TooManyAgents, detail)
-}
-
-/// Appends a reason with the code `danger` for each string in `grounds`. The strings explain why
-/// the policy rules matched the action.
-pub(super) fn add_danger_reasons(reasons: &mut Vec<Reason>, grounds: Vec<String>) {
-    reasons.extend(grounds.into_iter().map(|detail| Reason { code: "danger".to_owned(), detail }));
 }
 
 /// The result of one attempt to decide a set of actions.

@@ -73,6 +73,7 @@ pub(super) fn put_tenant(
             spec.detectors_off = spec.detectors_off.or_else(|| old.detectors_off.clone());
             spec.sla = spec.sla.or(old.sla);
             spec.privacy_mode = spec.privacy_mode.or(old.privacy_mode);
+            spec.mode = spec.mode.or(old.mode);
             spec.text_search = spec.text_search.or(old.text_search);
             spec.time_zone = spec.time_zone.or_else(|| old.time_zone.clone());
             spec.tool_aliases = spec.tool_aliases.or_else(|| old.tool_aliases.clone());

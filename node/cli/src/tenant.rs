@@ -6,6 +6,7 @@ use itertools::Itertools;
 
 use nethical_protocol::api::{DeleteTenant, DeleteTenantRequest, ListHomes, ListTenants, PutTenant};
 use nethical_protocol::control::{AgentHome, Placement, Redaction, TenantSpec};
+use nethical_protocol::decision::EnforcementMode;
 use nethical_protocol::settings::privacy::PrivacyMode;
 use nethical_protocol::settings::retention::{Age, RetentionSpec};
 use nethical_protocol::settings::sla::SlaTargets;
@@ -121,6 +122,10 @@ pub struct PutArgs {
     /// `nethical limit set --unit epsilon_micros`, where 1000000 means ε = 1.
     #[arg(long, value_parser = one_of(PrivacyMode::ALL, PrivacyMode::as_str), value_name = "MODE")]
     privacy_mode: Option<PrivacyMode>,
+    /// With `observe`, only holds (kill switches) stop the tenant's actions. Other verdicts are
+    /// recorded but not enforced; list them with `nethical audit query --observed`.
+    #[arg(long, value_parser = one_of(EnforcementMode::ALL, EnforcementMode::as_str), value_name = "MODE")]
+    mode: Option<EnforcementMode>,
     /// How long to retain the content of audit records, such as routine=30d. CLASS is `routine`,
     /// `notable` or `administrative`. An action is routine if it was allowed without conditions,
     /// stayed within all limits, and came from an agent of low or normal risk. All other actions
@@ -189,6 +194,7 @@ async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
         agent_homes: args.agent_homes,
         storage_redaction: args.storage_redaction,
         detectors_off: args.detectors_off.as_ref().map(names),
+        mode: args.mode,
         sla: args.sla,
         privacy_mode: args.privacy_mode,
         retention: args.retention,
@@ -217,11 +223,12 @@ async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
     let tenants = endpoint.call(ListTenants {}).await?;
     // A credential that is limited to one tenant may not list the homes.
     let homes = endpoint.call(ListHomes {}).await.map(|list| list.homes).unwrap_or_default();
-    let header = ["TENANT", "HOMES", "PLACEMENT", "STORAGE REDACTION", "PRIVACY", "DETECTORS OFF"];
+    let header = ["TENANT", "MODE", "HOMES", "PLACEMENT", "STORAGE REDACTION", "PRIVACY", "DETECTORS OFF"];
     let rows = tenants.iter().map(|tenant| {
         let rules = tenant.agent_homes.iter().flatten().map(|rule| format!("{}={}", rule.agents, rule.home));
         row![
             tenant.tenant,
+            tenant.mode.unwrap_or_default().as_str(),
             [tenant.default_home_name().to_owned()].into_iter().chain(rules).join(", "),
             tenant.placement.unwrap_or_default().as_str(),
             effective_redaction(tenant, &homes),

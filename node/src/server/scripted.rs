@@ -201,6 +201,7 @@ pub(crate) fn decision(request_id: &str) -> Decision {
         reservation: None,
         approval: None,
         degraded: false,
+        observed: None,
         replayed: false,
         audit: AuditPosition { log: "dev/p/2/1".into(), leaf_index: 42, leaf_hash: "ab".repeat(32), receipt: None },
         findings: Vec::new(),

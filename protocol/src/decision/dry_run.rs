@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
-use crate::decision::{AgentSummary, Obligation, QuotaState, Reason, Revision, Risk, Verdict};
+use crate::decision::{AgentSummary, Obligation, Observed, QuotaState, Reason, Revision, Risk, Verdict};
 use crate::error::Problem;
 
 /// The result of a dry run.
@@ -31,6 +31,9 @@ pub struct DryRunResult {
     pub always_blocked: bool,
     /// Reasons for the verdict, most severe first.
     pub reasons: Vec<Reason>,
+    /// The verdict that was not enforced because the tenant or a rule is in observe mode. Absent
+    /// unless it is stricter than `verdict`.
+    pub observed: Option<Observed>,
     /// Conditions that the caller would have to meet.
     pub obligations: Vec<Obligation>,
     /// The risk of the action, taking the agent's history into account.

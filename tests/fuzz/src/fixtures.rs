@@ -90,6 +90,7 @@ fn decide_command() -> DecideV1 {
         review: Default::default(),
         is_critical: false,
         has_asked: false,
+        is_observed: false,
         is_self_reported: true,
         named_user: KeyedId::NONE,
         region_in_cluster: KeyedId::NONE,

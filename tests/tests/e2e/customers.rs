@@ -165,6 +165,41 @@ fn an_attacker_is_quarantined_alone_and_can_be_released() {
 }
 
 #[test]
+fn an_observed_tenant_is_stopped_only_by_holds() {
+    let shop = Shop::new(Cluster::start_one_node());
+    shop.run("limit set shop refunds --lifetime 1 --key user --tool refund");
+    let key = shop.key("bot --role agent --agent support");
+    let denied = shop.0.send_as(&key, "PUT", 1, "/v1/tenants/shop", br#"{"mode": "observe"}"#).expect("a response");
+    assert_eq!(denied.0, 403);
+    shop.run("tenant put shop --mode observe");
+
+    for (action, verdict, reason) in [
+        (call("ben", "refund", json!({ "amount": 150 })), "escalate", "tenant:manager"),
+        (call("ben", "refund", json!({ "amount": 5 })), "block", "refunds"),
+        (call("eve", "get_order", json!({})), "block", "context.facts.owner is missing"),
+    ] {
+        let decision = shop.decide(&action);
+        assert!(decision["verdict"] == "allow" && decision["reasons"] == json!([]), "{decision}");
+        let observed = &decision["observed"];
+        assert!(observed["verdict"] == verdict && observed.to_string().contains(reason), "{decision}");
+    }
+    assert!(shop.decide(&get_order("ben", "ben"))["observed"].is_null());
+    assert_eq!(shop.run("approval list")["approvals"], json!([]));
+    let page = shop.0.get(1, "/v1/audit/entries?tenant=shop&observed=true").expect("a page");
+    assert_eq!(page["entries"].as_array().map(Vec::len), Some(3), "{page}");
+
+    shop.run("hold place --tenant shop --user ben");
+    assert_eq!(shop.decide(&get_order("ben", "ben"))["verdict"], "block");
+    shop.run("tenant put shop --mode enforce");
+    assert_eq!(shop.decide(&get_order("eve", "ben"))["verdict"], "block");
+
+    shop.activate(&RULES.replace(r#"@id("own-orders")"#, r#"@id("own-orders") @mode("observe")"#));
+    let decision = shop.decide(&get_order("eve", "ben"));
+    assert!(decision["verdict"] == "allow" && decision["observed"]["verdict"] == "block", "{decision}");
+    assert_eq!(shop.decide(&call("eve", "refund", json!({ "amount": 150 })))["verdict"], "escalate");
+}
+
+#[test]
 fn an_approval_outlives_its_bundle_and_still_needs_another_manager() {
     let shop = Shop::new(Cluster::start_one_node());
     let [ann, max] = ["ann", "max"].map(|name| shop.key(&format!("{name} --role approver --group managers")));

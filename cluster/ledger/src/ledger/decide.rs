@@ -4,7 +4,7 @@
 //!
 //! The verdict is the most severe of the verdicts from policy, the agent's status, holds, limits,
 //! the risk tier and a failure of the external detector. An approval can override an escalation by
-//! policy (see `review`).
+//! policy (see `review`). For a tenant in observe mode, only the status and holds are enforced.
 //!
 //! The checks run in this order:
 //! 1. *Term and slot*: the whole log entry is ignored if it was proposed in a different Raft term.

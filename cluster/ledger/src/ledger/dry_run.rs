@@ -68,6 +68,7 @@ pub fn plain_command(evaluation: EvaluationV1, kind: ActionKind, actor: ActorKey
         review: ApprovalInputV1 { digest: DUMMY_ID, ..ApprovalInputV1::default() },
         is_critical: false,
         has_asked: false,
+        is_observed: false,
         is_self_reported: true,
         named_user: KeyedId::NONE,
         sealing: None,

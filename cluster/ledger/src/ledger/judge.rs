@@ -160,18 +160,26 @@ impl Ledger {
         let findings = profiles.agent.behaviour.judge(now_ns, &sample);
         let assessment = profiles.risk().assess(now_ns, &decide.evaluation, &findings);
         let holds = judgement.holds();
-        let is_full = decide.reserves() && !self.may_reserve(decide, &holds);
+        let cannot_reserve = decide.reserves() && !self.may_reserve(decide, &holds);
+        let is_full = cannot_reserve || (decide.reserves() && self.reservations.is_at_limit(&decide.requester()));
         let review = self.review(decide, now_ns);
         let risk = assessment.score;
-        let (mut results, review_says) = self.check_results(decide, &profiles, risk, &judgement, review, is_full);
+        let (mut results, mut review_says) = self.check_results(decide, &profiles, risk, &judgement, review, is_full);
         // A failure of the external detector is reported even if it does not change the verdict.
         let unscanned =
             decide.detector_failure.map(|failure| (Reverse(failure.verdict), ReasonV1::DetectorFailed(failure.cause)));
         results.extend(unscanned);
         results.extend(stuck(&findings).map(|calls| (Reverse(Verdict::Restrict), ReasonV1::Repetition(calls))));
-        let new_hold =
+        let mut new_hold =
             self.triggered_hold(now_ns, decide, &profiles, &assessment, &findings, most_severe_verdict(&results));
         results.extend(new_hold.map(|new| (Reverse(verdict_of(new.hold.effect)), new.reason)));
+
+        let observed = strictest_result(decide, &results);
+        if decide.is_observed {
+            let not_placed = new_hold.take().map(|new| new.reason);
+            results.retain(|(_, reason)| Some(*reason) != not_placed && is_always_enforced(*reason, cannot_reserve));
+            review_says = review_says.filter(|_| matches!(review, Review::Approved(_) | Review::Granted(_)));
+        }
         let verdict = most_severe_verdict(&results);
         let review_says = review_says.filter(|_| review.is_reported(verdict));
         let last: Vec<ReasonV1> = unscanned.map(|(_, reason)| reason).into_iter().chain(review_says).collect();
@@ -188,16 +196,18 @@ impl Ledger {
             profiles.agent.terminate();
         }
 
+        let retry_after_ns = if decide.is_observed { 0 } else { judgement.retry_after_ns() };
         let decided = DecidedV1 {
             verdict,
             reasons,
+            observed: observed.filter(|(observed, _)| *observed > verdict),
             status: profiles.agent.status,
             epoch: profiles.agent.epoch,
             risk,
             tier: profiles.risk().tier(),
             risk_terms: assessment.terms,
             quota: Vec::new(),
-            retry_after_ns: crate::version::retry_after_ns(self.version, judgement.retry_after_ns()),
+            retry_after_ns: crate::version::retry_after_ns(self.version, retry_after_ns),
             control_rev: self.control_rev,
             findings,
             ahead: Vec::new(),
@@ -290,6 +300,35 @@ type CheckResult = (Reverse<Verdict>, ReasonV1);
 /// Returns the most severe verdict.
 fn most_severe_verdict(results: &[CheckResult]) -> Verdict {
     results.iter().map(|(Reverse(verdict), _)| *verdict).max().unwrap_or(Verdict::Allow)
+}
+
+/// Returns the verdict and reasons that would apply without observe mode. Returns `None` if neither
+/// the tenant nor a matching rule is in that mode.
+fn strictest_result(decide: &DecideV1, results: &[CheckResult]) -> Option<(Verdict, Vec<ReasonV1>)> {
+    let observed_rules = decide.evaluation.observed.as_ref();
+    if !decide.is_observed && observed_rules.is_none() {
+        return None;
+    }
+    let mut results = results.to_vec();
+    if let Some(rules) = observed_rules {
+        results.retain(|(_, reason)| !matches!(reason, ReasonV1::Policy(_)));
+        results.push((Reverse(rules.verdict), ReasonV1::Policy(rules.verdict)));
+    }
+    Some((most_severe_verdict(&results), top_reasons(results, None, &[])))
+}
+
+/// Returns `true` if a check applies even to a tenant in observe mode. These are the kill switch, and
+/// a reservation that cannot be stored.
+fn is_always_enforced(reason: ReasonV1, cannot_reserve: bool) -> bool {
+    match reason {
+        ReasonV1::AgentState(_)
+        | ReasonV1::AgentHold
+        | ReasonV1::Hold(_)
+        | ReasonV1::AutomaticHold(_)
+        | ReasonV1::OffenderHold => true,
+        ReasonV1::ReservationsFull => cannot_reserve,
+        _ => false,
+    }
 }
 
 /// Selects the most severe reasons. If this decision places an automatic hold, `begins` is the

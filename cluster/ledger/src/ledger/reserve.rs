@@ -48,9 +48,7 @@ impl Ledger {
     /// Returns `true` if there is room for another reservation, and `holds`
     /// does not involve too many counters.
     pub(super) fn may_reserve(&self, decide: &DecideV1, holds: &[Hold]) -> bool {
-        self.reservations.has_capacity(&decide.requester())
-            && holds.len() <= LIMITS_MATCHING_MAX
-            && decide.reserve_ttl_s > 0
+        self.reservations.has_capacity(&decide.actor) && holds.len() <= LIMITS_MATCHING_MAX && decide.reserve_ttl_s > 0
     }
 
     /// Stores the reservation of an allowed action. Its key contains the index of the audit leaf

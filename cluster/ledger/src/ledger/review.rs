@@ -41,7 +41,7 @@ const SECOND_NS: u64 = 1_000_000_000;
 /// The result of checking an action against the stored approvals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Review {
-    /// Policy did not escalate the action.
+    /// Policy did not escalate the action, or the tenant is in observe mode and opens no approvals.
     NotNeeded,
     /// A new approval is needed, which will expire at this log time.
     Open(u64),
@@ -117,6 +117,7 @@ impl Ledger {
             }
             (_, Some(expected)) => Review::Mismatch(expected),
             (Some(found), None) => found,
+            (None, None) if decide.is_observed => Review::NotNeeded,
             (None, None) => self.may_open(decide, now_ns),
         }
     }

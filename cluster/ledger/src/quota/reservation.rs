@@ -89,11 +89,15 @@ pub struct Reservations {
 }
 
 impl Reservations {
-    /// Returns `true` if the requester, its agent and its tenant have room for another reservation.
-    pub fn has_capacity(&self, requester: &Requester) -> bool {
-        self.live.tenants().admits(requester.agent.tenant, RESERVATIONS_PER_GROUP_MAX)
-            && self.by_agent.of(&requester.agent) < RESERVATIONS_PER_AGENT_MAX
-            && self.by_requester.of(requester) < RESERVATIONS_PER_USER_MAX
+    /// Returns `true` if the agent and its tenant have room for another reservation.
+    pub fn has_capacity(&self, agent: &AgentKey) -> bool {
+        self.live.tenants().admits(agent.tenant, RESERVATIONS_PER_GROUP_MAX)
+            && self.by_agent.of(agent) < RESERVATIONS_PER_AGENT_MAX
+    }
+
+    /// Returns `true` if the requester has as many reservations as one user may have.
+    pub fn is_at_limit(&self, requester: &Requester) -> bool {
+        self.by_requester.of(requester) >= RESERVATIONS_PER_USER_MAX
     }
 
     /// Returns `true` if the tenant has room to keep another overdue reservation, which has expired

@@ -120,6 +120,7 @@ impl Bench {
             has_asked: false,
             named_user: KeyedId::NONE,
             is_self_reported: true,
+            is_observed: false,
             sealing: None,
             marks: None,
             destinations: Vec::new(),

@@ -212,3 +212,15 @@ fn the_calls_of_other_users_do_not_hide_a_loop() {
         assert_eq!(verdict(1, round), Verdict::Allow);
     }
 }
+
+#[test]
+fn observe_mode_terminates_neither_the_user_nor_the_agent() {
+    let edits: [fn(&mut DecideV1); 2] =
+        [|decide| decide.is_observed = true, |decide| (decide.is_observed, decide.is_self_reported) = (true, true)];
+    for edit in edits {
+        let mut bench = Bench::ready();
+        let decided = attempt(&mut bench, 0, Verdict::Terminate, edit);
+        assert!(decided.verdict == Verdict::Allow && matches!(decided.observed, Some((Verdict::Terminate, _))));
+        assert!(attempt(&mut bench, 0, Verdict::Allow, |_| {}).verdict.is_allowed());
+    }
+}

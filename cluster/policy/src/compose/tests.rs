@@ -14,6 +14,7 @@ const HOUR_S: u32 = APPROVAL_TTL_S_DEFAULT as u32;
 fn rule(id: &str, verdict: Verdict, obligations: &[&str], approvers: &[&str]) -> RuleText {
     RuleText {
         is_security_rule: false,
+        mode: EnforcementMode::Enforce,
         id: id.into(),
         reason: "".into(),
         obligations: obligations.iter().map(|text| (*text).into()).collect(),

@@ -41,7 +41,8 @@ impl Correlation {
             *next = leaf.leaf_index + 1;
             if let LeafEvent::Decision(decision) = &leaf.event {
                 count(&self.sketch.note(&seen(leaf.now_ns, decision)));
-                if decision.rules.contains(&TAMPERING) {
+                let observed = decision.observed.iter().flat_map(|observed| &observed.rules);
+                if decision.rules.iter().chain(observed).any(|rule| *rule == *TAMPERING) {
                     count(&self.sketch.raise(Pattern::Tampering, decision.tenant, decision.agent, leaf.now_ns));
                 }
             }

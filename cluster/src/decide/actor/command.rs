@@ -16,8 +16,8 @@ use nethical_analysis::detect::external::ExternalScan;
 use nethical_analysis::detect::{DETECTORS_VERSION, Detectors};
 use nethical_audit_store::body::{AnalysisFactsV1, BodyV1, PolicyFactsV1, RequiredApproversV1};
 use nethical_ledger::command::{
-    ActorKeys, ApprovalClaimV1, ApprovalInputV1, ApprovalPatternV1, BillingV1, CommandV1, CostV1, DecideV1, HeaderV1,
-    Requester, VerdictOrAllow,
+    ActorKeys, ApprovalClaimV1, ApprovalInputV1, ApprovalPatternV1, BillingV1, CommandV1, CostV1, DecideV1,
+    EvaluationV1, HeaderV1, Requester, VerdictOrAllow,
 };
 use nethical_ledger::destinations::KnownDestinations;
 use nethical_ledger::hold::region_id;
@@ -29,7 +29,7 @@ use nethical_ledger::taint::Session;
 use nethical_policy::taint::{SessionView, SourceNames, classifier_score};
 use nethical_policy::{AgentFacts, Bundle, DecidingBundles, LocalTime, evaluate_in_session, input};
 use nethical_protocol::action::{Action, ActionKind};
-use nethical_protocol::decision::Verdict;
+use nethical_protocol::decision::{EnforcementMode, Verdict};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, KeyedId, LogId};
 use nethical_protocol::limits::APPROVAL_TTL_S_MAX;
@@ -46,6 +46,7 @@ use crate::decide::actor::request::ActionRequest;
 use crate::decide::actor::seal::{BodyEncryptor, EncryptedBody};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::external::storage;
+use crate::decide::grounds::Grounds;
 use crate::rules::tools::ToolMatcher;
 use crate::rules::view::{ControlView, Tenant};
 
@@ -70,7 +71,7 @@ pub struct Evaluated<'a> {
     /// Header of the action's command. It does not include the encrypted body.
     pub decide: DecideV1,
     /// Human-readable explanations of why the policy's rules matched.
-    pub grounds: Vec<String>,
+    pub grounds: Grounds,
     analysis: Analysis<'a>,
     obligations: Vec<Arc<str>>,
     seen: PolicyFactsV1,
@@ -82,7 +83,7 @@ pub struct BuiltCommand {
     /// The command to propose.
     pub command: CommandV1,
     /// Human-readable explanations of why the policy's rules matched, to be returned to the caller.
-    pub grounds: Vec<String>,
+    pub grounds: Grounds,
 }
 
 impl Builder {
@@ -123,6 +124,8 @@ impl Builder {
         // A tenant's settings may change after this check. The command carries the control revision
         // of `view`, so the apply stage can detect that and reject the command.
         view.check_home(tenant, &action.agent)?;
+        let mode = view.tenant(&tenant.spec.tenant).and_then(|current| current.spec.mode);
+        let is_observed = mode == Some(EnforcementMode::Observe);
         let tool = self.tool(&view, tenant, &action.name);
         let subject = self.subject(leader_state, tenant, action, actor, &tool);
         let now_ns = leader_state.context().env.clock.wall_ns();
@@ -168,11 +171,15 @@ impl Builder {
             seen.grant = Some(Box::new(recorded));
         }
         seen.user = tenant.keys.keyed_id("user", &action.user);
-        let mut grounds = bundles.grounds(&evaluated.evaluation, &evaluated.analysis, action.explain);
-        if !evaluated.evaluation.verdict.0.is_allowed() {
-            let input = input(action, &evaluated.analysis, &evaluated.evaluation, facts, &[]);
-            grounds.extend(bundles.each().filter_map(|bundle| bundle.fact_errors(&input, &evaluated.evaluation.rules)));
-        }
+        let describe = |evaluation: &EvaluationV1| {
+            let mut grounds = bundles.grounds(evaluation, &evaluated.analysis, action.explain);
+            if !evaluation.verdict.0.is_allowed() {
+                let input = input(action, &evaluated.analysis, evaluation, facts, &[]);
+                grounds.extend(bundles.each().filter_map(|bundle| bundle.fact_errors(&input, &evaluation.rules)));
+            }
+            grounds
+        };
+        let grounds = Grounds::of(&evaluated.evaluation, is_observed, describe);
         let decide = DecideV1 {
             request,
             actor,
@@ -182,6 +189,7 @@ impl Builder {
             user: subject.user,
             named_user: self.id(tenant, "user", &action.user),
             is_self_reported: action.is_self_reported,
+            is_observed,
             region: subject.region,
             resource: resource_id(tenant, action),
             kind: action.kind,

@@ -14,6 +14,7 @@ use nethical_protocol::error::{Code, Problem};
 use crate::decide::actor::scan::PendingScan;
 use crate::decide::actor::waiting::{AgentPermit, QueuePermit};
 use crate::decide::apply::AppliedEntry;
+use crate::decide::grounds::Grounds;
 use crate::rules::view::Tenant;
 use crate::runtime::spans::StageSpan;
 
@@ -22,7 +23,7 @@ pub enum ActorReply {
     /// The command was applied. Contains the applied entry, the index of the command's result in
     /// it, human-readable explanations of why the policy's rules matched, and the result of the
     /// external detector.
-    Applied(Arc<AppliedEntry>, usize, Vec<String>, Option<Arc<ExternalScan>>),
+    Applied(Arc<AppliedEntry>, usize, Grounds, Option<Arc<ExternalScan>>),
     /// The partition's leases (its portions of limits that span several partitions) are too small
     /// for the action. The action is handed back, and the caller must obtain larger leases and
     /// submit it again.

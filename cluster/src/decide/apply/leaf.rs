@@ -1,12 +1,13 @@
 //! Builds the audit leaf of a command from the command's outcome. A *leaf* is the permanent part of
 //! an audit record, which goes into the Merkle tree.
 
+use nethical_protocol::decision::{LimitMode, Verdict};
 use nethical_protocol::sha256::Sha256;
 
 use nethical_audit::leaf::codec::{DETECTIONS_MAX, QUOTA_MAX};
 use nethical_audit::leaf::{
     ApprovalLeaf, ChargeLeaf, DecisionFlags, DecisionLeaf, ErasedLeaf, HoldLeaf, LeafEvent, LeafV1, NoticeLeaf,
-    QuotaLeaf, RepeatedDenialsLeaf, ReservationLeaf, reason,
+    ObservedLeaf, QuotaLeaf, RepeatedDenialsLeaf, ReservationLeaf, reason,
 };
 use nethical_ledger::command::{ActorKeys, ChargeV1, CommandV1, DecideV1, HeaderV1, HoldCommandV1, RepeatedDenialsV1};
 use nethical_ledger::delivery::NoticeV1;
@@ -95,7 +96,7 @@ fn plain_commitment(body: &[u8]) -> [u8; 32] {
 /// Builds the leaf content for a decision from its command and its outcome.
 pub fn decision(asked: &DecideV1, decided: &DecidedV1) -> DecisionLeaf {
     let evaluation = &asked.evaluation;
-    DecisionLeaf {
+    let mut leaf = DecisionLeaf {
         request: asked.request.id,
         request_content: asked.request.content,
         issued_at_ms: asked.request.issued_at_ms,
@@ -129,8 +130,26 @@ pub fn decision(asked: &DecideV1, decided: &DecidedV1) -> DecisionLeaf {
         quota: decided.quota.iter().map(quota).collect(),
         entropy: evaluation.facts.entropy,
         user: asked.named_user,
-        observed: None,
+        observed: decided.observed.as_ref().map(|(verdict, reasons)| ObservedLeaf {
+            verdict: *verdict as u8,
+            rules: evaluation.strictest_rules().to_vec(),
+            reasons: reasons.iter().map(reason_number).collect(),
+        }),
+    };
+    // Obligations, notifications and rate limit headers are derived from the leaf, so it must not list
+    // rules or limits as enforced if the tenant is in observe mode.
+    if asked.is_observed {
+        if evaluation.verdict.0 != Verdict::Allow {
+            leaf.policy_verdict = Verdict::Allow as u8;
+            leaf.rules.clear();
+        }
+        let unenforced = |limit: &QuotaV1| QuotaV1 {
+            mode: if limit.mode.is_enforce() { LimitMode::Shadow } else { limit.mode },
+            ..*limit
+        };
+        leaf.quota = decided.quota.iter().map(|limit| quota(&unenforced(limit))).collect();
     }
+    leaf
 }
 
 fn decision_flags(asked: &DecideV1) -> DecisionFlags {
@@ -326,6 +345,7 @@ mod tests {
         let actor = ActorKeys { slot: Slot(0), tenant: KeyedId::NONE, agent: KeyedId::NONE };
         let asked = plain_command(evaluation, ActionKind::ToolCall, actor, [0; 8]);
         let decided = DecidedV1 {
+            observed: None,
             verdict: Verdict::Block,
             reasons: vec![],
             status: AgentStatus::Active,

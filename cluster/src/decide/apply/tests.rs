@@ -59,6 +59,7 @@ fn decide(ledger: &Ledger, amount: u64, ttl_s: u32) -> HeaderV1 {
         review: ApprovalInputV1::default(),
         is_critical: false,
         has_asked: false,
+        is_observed: false,
         is_self_reported: true,
         named_user: KeyedId::NONE,
         region_in_cluster: KeyedId::NONE,

@@ -98,12 +98,13 @@ fn rules(view: &ControlView, revision: &Revision, body: Option<&BodyV1>) -> Resu
         let unread = |problems: Vec<PolicyError>| problems.first().map(ToString::to_string).unwrap_or_default();
         Ok(explained(text, rules, &input).map_err(unread)?.into_iter().map(view_of).collect())
     };
-    let mut found = of_bundle(&text, &bundle, &evaluation.rules)?;
+    let matched = [&evaluation.rules, evaluation.strictest_rules()].concat();
+    let mut found = of_bundle(&text, &bundle, &matched)?;
     if let Some(own) = own {
         let bundle = own.parsed().map_err(|problem| problem.detail)?;
         // The rule ids in the bundle's source text do not have the tenant prefix.
         let as_written = |rule: &[u8; 8]| bundle.describe(*rule)?.id.strip_prefix(TENANT_PREFIX).map(rule_hash);
-        let rules: Vec<[u8; 8]> = evaluation.rules.iter().filter_map(as_written).collect();
+        let rules: Vec<[u8; 8]> = matched.iter().filter_map(as_written).collect();
         let prefixed = |rule: ExplainedRule| ExplainedRule { rule: format!("{TENANT_PREFIX}{}", rule.rule), ..rule };
         found.extend(of_bundle(&own.text, &bundle, &rules)?.into_iter().map(prefixed));
     }

@@ -194,6 +194,7 @@ pub mod tests {
             reservation: None,
             approval: None,
             degraded: false,
+            observed: None,
             replayed: false,
             audit: AuditPosition {
                 log: "t/p/2/1".into(),

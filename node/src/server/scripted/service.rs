@@ -54,6 +54,7 @@ impl Service for Scripted {
                 verdict: decision.verdict,
                 would_allow: decision.allowed,
                 always_blocked: false,
+                observed: None,
                 reasons: decision.reasons,
                 obligations: decision.obligations,
                 risk: decision.risk,

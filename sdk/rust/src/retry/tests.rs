@@ -96,6 +96,7 @@ fn decision(request_id: &str) -> Decision {
         reservation: None,
         approval: None,
         degraded: false,
+        observed: None,
         replayed: false,
         audit: AuditPosition { log: "dev/p/2/1".into(), leaf_index: 1, leaf_hash: String::new(), receipt: None },
         findings: Vec::new(),

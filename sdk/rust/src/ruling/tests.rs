@@ -27,6 +27,7 @@ pub(super) fn decision(verdict: Verdict) -> Decision {
         revision: Revision { policy: revision, control: revision, bundle: "ab".into(), tenant_bundle: None },
         decided_at_ns: 1,
         degraded: false,
+        observed: None,
         replayed: false,
         audit: AuditPosition { log: "l".into(), leaf_index: 42, leaf_hash: String::new(), receipt: None },
         findings: Vec::new(),

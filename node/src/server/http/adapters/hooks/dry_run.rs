@@ -36,6 +36,7 @@ fn as_decision(dry_run: DryRunResult) -> Decision {
         allowed: dry_run.would_allow,
         decision: String::new(),
         reasons: dry_run.reasons,
+        observed: dry_run.observed,
         obligations: dry_run.obligations,
         transform: None,
         risk: dry_run.risk,
