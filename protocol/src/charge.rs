@@ -7,7 +7,7 @@ word_enum! {
         Applied = "applied",
         /// The credit is larger than the spending in the budget's current window.
         ExceedsSpent = "exceeds-spent",
-        /// The corrected decision was made before the budget's current window began.
+        /// The adjustment is dated before the budget's current window began.
         EarlierWindow = "earlier-window",
         /// The budget is a rolling window that several partitions share, which cannot be credited.
         SharedRolling = "shared-rolling",
@@ -22,7 +22,7 @@ impl ChargeEffect {
         match self {
             Self::Applied => "was adjusted",
             Self::ExceedsSpent => "is unchanged, because the credit exceeds the spending in its current window",
-            Self::EarlierWindow => "is unchanged, because the decision was made before its current window began",
+            Self::EarlierWindow => "is unchanged, because the adjustment is dated before its current window began",
             Self::SharedRolling => "is unchanged, because a rolling window that partitions share cannot be credited",
             Self::CountersFull => "is unchanged, because the tenant has too many counters",
         }

@@ -240,6 +240,8 @@ pub struct ChargeV1 {
     pub is_estimated: bool,
     /// The decision whose charge is corrected, if the operator named one.
     pub corrects: Option<CorrectedV1>,
+    /// The time at which a backdated adjustment takes effect, in nanoseconds.
+    pub effective_ns: Option<u64>,
     /// SHA-256(salt ‖ plaintext body).
     pub body_commitment: [u8; 32],
     /// The keys with which the body was encrypted, or `None` if the body is not encrypted.
@@ -251,8 +253,6 @@ pub struct ChargeV1 {
 pub struct CorrectedV1 {
     /// Leaf index of the decision.
     pub leaf_index: u64,
-    /// Log time of the decision, in nanoseconds.
-    pub at_ns: u64,
     /// The partition's control revision at the decision. Newer limits did not count the decision.
     pub control_rev: ControlRevision,
 }

@@ -10,6 +10,7 @@ use nethical_protocol::control::LimitOwner;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, KeyedId};
+use nethical_protocol::limits::NAME_BYTES_MAX;
 use nethical_protocol::request::time_in;
 
 use crate::audit::reader::entry;
@@ -29,13 +30,18 @@ const REASON_BYTES_MAX: usize = 2_048;
 /// matches a budget that the cluster owns, and `invalid-change` if the adjustment would change no
 /// budget or credits more than was charged.
 pub async fn adjust(quota: Arc<Quota>, caller: Arc<Caller>, asked: AdjustmentRequest) -> Result<Adjustment, Problem> {
-    let AdjustmentRequest { request_id, tenant, agent, user, model, decision, amounts, reason } = asked;
+    let AdjustmentRequest { request_id, tenant, agent, user, model, decision, date, amounts, reason } = asked;
     let malformed = |detail: &str| Problem::new(Code::MalformedRequest, detail);
     let issued_at_ms = time_in(&request_id).filter(|at_ms| *at_ms > 0);
     let issued_at_ms = issued_at_ms.ok_or_else(|| malformed("request_id must be a UUIDv7 or a ULID"))?;
     check_bytes("reason", &reason, REASON_BYTES_MAX)?;
     if reason.trim().is_empty() {
         return Err(malformed("an adjustment needs a reason"));
+    }
+    let date = date.unwrap_or_default();
+    check_bytes("date", &date, NAME_BYTES_MAX)?;
+    if decision.is_some() && !date.is_empty() {
+        return Err(malformed("the adjustment of a decision takes effect at the decision's time; omit the date"));
     }
 
     let tenant_id = quota.rules.tenant(&tenant)?.id;
@@ -53,7 +59,7 @@ pub async fn adjust(quota: Arc<Quota>, caller: Arc<Caller>, asked: AdjustmentReq
 
     let call = Action { request_id, issued_at_ms, tenant, ..call };
     let correction =
-        Some(CorrectionV1 { by: caller.name.clone(), party: LimitOwner::of(&caller), reason, decision, person });
+        Some(CorrectionV1 { by: caller.name.clone(), party: LimitOwner::of(&caller), reason, decision, date, person });
     let request = ChargeRequestV1 { call, amounts: amounts.into_iter().collect(), is_estimated: false, correction };
     let receipt = submit(&quota, request).await?;
     let view = quota.rules.view();

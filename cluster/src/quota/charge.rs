@@ -33,6 +33,7 @@ use crate::rules::view::{ControlView, Tenant};
 use crate::runtime::message::message;
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT, leader_responses};
 
+mod backdate;
 pub(super) mod correction;
 
 /// Timeout for a charge, including retries after a change of leader.
@@ -65,6 +66,8 @@ message! {
         pub reason: String,
         /// The decision whose charge is corrected.
         pub decision: Option<DecisionId>,
+        /// The effective date, as the operator wrote it. It is empty if there is none.
+        pub date: String,
         /// The person whose key encrypts that decision. It takes the place of the user's key.
         pub person: Option<KeyedId>,
     }
@@ -228,7 +231,8 @@ impl ChargeRequestV1 {
         let decision = correction.and_then(|correction| correction.decision).map(|id| id.to_string());
         let decision = decision.unwrap_or_default();
         let reason = correction.map_or("", |correction| correction.reason.as_str());
-        let content: [&str; 7] = [&call.agent, &call.session, &call.name, &call.user, &listed, &decision, reason];
+        let date = correction.map_or("", |correction| correction.date.as_str());
+        let content: [&str; 8] = [&call.agent, &call.session, &call.name, &call.user, &listed, &decision, reason, date];
         // Separate namespaces keep an agent from using up the id of an adjustment, or an id of
         // another agent.
         let id = if correction.is_some() {
@@ -260,6 +264,7 @@ impl ChargeRequestV1 {
             is_adjustment: correction.is_some(),
             is_estimated: self.is_estimated,
             corrects: None,
+            effective_ns: None,
             body_commitment: [0; 32],
             sealing: None,
         }

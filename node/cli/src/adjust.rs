@@ -18,9 +18,10 @@ use crate::output::{self, Exit, Format, stop};
 #[command(
     group = ArgGroup::new("corrected").required(true).args(["agent", "decision"]),
     group = ArgGroup::new("amounts").required(true).multiple(true).args(["usd", "tokens", "amount"]),
-    after_help = "The amounts are added to the current window of every budget that would match such a model call, and \
-        to the statistics. A negative amount is a credit. The audit trail records the amounts, the reason and your \
-        name. The command fails if it would change no budget, or if a credit exceeds what was charged.\n\n\
+    after_help = "The amounts count in the statistics at the effective date. They are added to every budget that would \
+        match such a model call, if its current window contains that date. A negative amount is a credit. The audit \
+        trail records the amounts, the reason and your name. The command fails if a credit exceeds what was charged, \
+        or if an adjustment for today would change no budget.\n\n\
         Exits with 4 if the adjustment may be incomplete. In that case, run the command again with the --request-id \
         that it printed.\n\n\
         Examples:\n  nethical limit adjust shop --agent clerk --usd -499.91 --reason 'provider outage'\n  \
@@ -41,6 +42,9 @@ pub struct AdjustArgs {
     /// Model that was called.
     #[arg(long, conflicts_with = "decision")]
     model: Option<String>,
+    /// Effective date, in the tenant's time zone. Defaults to today, or to the time of the decision.
+    #[arg(long, value_name = "YYYY-MM-DD", conflicts_with = "decision")]
+    date: Option<String>,
     /// US dollars to add, such as -12.50.
     #[arg(long, value_name = "AMOUNT", allow_negative_numbers = true)]
     usd: Option<String>,
@@ -74,6 +78,7 @@ pub async fn run(args: AdjustArgs, format: Format) -> anyhow::Result<()> {
         user: args.user.unwrap_or_default(),
         model: args.model.unwrap_or_default(),
         decision: args.decision,
+        date: args.date,
         amounts: amounts(&stated).map_err(|why| stop(Exit::Usage, why))?,
         reason: args.reason,
     };

@@ -13,10 +13,11 @@ operations! {
 
     /// Correct an agent's spending.
     ///
-    /// The amounts are added to the current window of every budget that would match a model call
-    /// with this agent, user and model. They are also added to the statistics, and are recorded as
-    /// an audit entry of kind `charge`. An adjustment that changes no budget is refused. If a
-    /// matching budget is owned by the cluster, the caller needs a cluster-wide credential.
+    /// The amounts count in the statistics at the adjustment's effective date, and are recorded as
+    /// an audit entry of kind `charge`. They are added to every budget that would match a model call
+    /// with this agent, user and model, if its current window contains that date. An adjustment for
+    /// today that changes no budget is refused. If a matching budget is owned by the cluster, the
+    /// caller needs a cluster-wide credential.
     AdjustSpend: POST "/v1/limits/adjustments" body: Json AdjustmentRequest, -> Adjustment,
         Manage in (body.tenant), pending if Adjustment::is_pending;
 }
@@ -43,6 +44,10 @@ pub struct AdjustmentRequest {
     /// taken from it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub decision: Option<DecisionId>,
+    /// The effective date, such as `2026-12-31`, in the tenant's time zone and at most two years ago.
+    /// Default: today. It cannot be combined with `decision`, which takes effect at that decision's time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub date: Option<String>,
     /// The amount to add, by money or token unit, such as `{"usd_micros": -1500000}`. A negative
     /// amount is a credit. `tokens` defaults to the sum of `tokens.input` and `tokens.output`.
     pub amounts: BTreeMap<String, i64>,

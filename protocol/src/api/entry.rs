@@ -130,6 +130,9 @@ pub struct EntryQuery {
     /// Returns a cursor for each entry, for callers that forward entries one at a time.
     #[serde(skip)]
     pub cursors: bool,
+    /// Returns only backdated adjustments that take effect before this time.
+    #[serde(skip)]
+    pub effective_before_ns: Option<u64>,
 }
 
 impl EntryQuery {
@@ -265,6 +268,8 @@ pub struct EntryDetails {
     /// spending.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub charged: BTreeMap<String, i64>,
+    /// For a backdated adjustment, the time at which `charged` counts, in RFC 3339 format.
+    pub effective_at: Option<String>,
     /// The amounts that the decision reserved, by unit.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub reserved: BTreeMap<String, u64>,

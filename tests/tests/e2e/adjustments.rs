@@ -107,6 +107,33 @@ fn an_adjustment_reaches_all_partitions_and_all_totals() {
 }
 
 #[test]
+fn a_backdated_adjustment_changes_only_its_own_month() {
+    let cluster = &shared::cluster();
+    ok(cluster, "tenant put arrears");
+    ok(cluster, "limit set arrears all --budget 50 --unit usd --window month --key tenant");
+    call_in(cluster, "arrears", "ada", 9, &json!({}));
+    let stats = |period: &str| cluster.get(1, &format!("/v1/stats?tenant=arrears&period={period}")).expect("stats");
+    let last_month = stats("last-month");
+    let date = &last_month["from"].as_str().expect("a time")[..10];
+    let adjust = |options: &str| run(cluster, &format!("limit adjust arrears --agent ada --reason bill {options}"));
+
+    for usd in [60, -56] {
+        assert_eq!(adjust(&format!("--date {date} --usd {usd}")).1["limits"], json!({ "all": "earlier-window" }));
+    }
+    assert_eq!(adjust(&format!("--date {date} --usd -5")).0, 1, "only 4 dollars are left in that month");
+    assert_eq!(adjust("--usd -8").0, 0);
+    assert_eq!(ok(cluster, "limit usage arrears ada")[0]["spent"], 1_000_000);
+
+    for (period, usd) in [("last-month", 4), ("this-month", 1)] {
+        let month = stats(period);
+        assert_eq!(month["total"]["spend"]["usd_micros"], usd * 1_000_000, "{month}");
+        let [from, to] = ["from", "to"].map(|end| month[end].as_str().expect("a time"));
+        let csv = cluster.get(1, &format!("/v1/audit/entries.csv?tenant=arrears&from={from}&to={to}")).expect("CSV");
+        assert_eq!(csv.as_str().expect("text").contains(",-56,"), period == "last-month", "{csv}");
+    }
+}
+
+#[test]
 fn a_tenant_administrator_cannot_adjust_a_budget_that_the_cluster_set() {
     let cluster = &shared::cluster();
     ok(cluster, "tenant put lodgers");

@@ -82,7 +82,7 @@ fn the_csv_has_one_row_per_model_call_and_adds_up_to_the_statistics() {
     ];
     assert_eq!(rows.len(), endings.len(), "{csv}");
     for (row, ending) in rows.iter().zip(endings) {
-        assert!(row.ends_with(ending), "{row}");
+        assert!(row.contains(ending), "{row}");
     }
 }
 

@@ -33,6 +33,9 @@ pub struct Filter {
     /// End of the range of record timestamps that match (exclusive), in nanoseconds since the Unix
     /// epoch.
     pub to_ns: Option<u64>,
+    /// Matches only backdated adjustments that take effect before this time. This field is not
+    /// indexed, so it should be combined with `kind`.
+    pub effective_before_ns: Option<u64>,
     /// Final verdict of a decision, as an index into `Verdict::ALL`.
     pub verdict: Option<u8>,
     /// Minimum risk score of a decision (inclusive), from 0 to 1000.
@@ -57,6 +60,7 @@ impl Filter {
     pub fn matches(&self, leaf: &LeafV1) -> bool {
         let (tenant, agent) = owner_of(&leaf.event);
         self.is_time(leaf.now_ns)
+            && self.effective_before_ns.is_none_or(|end_ns| is_backdated_before(&leaf.event, end_ns))
             && self.kind.is_none_or(|kind| kind == leaf.event.kind_byte())
             && self.tenant.is_none_or(|wanted| wanted == tenant)
             && self.agent.is_none_or(|wanted| wanted == agent)
@@ -108,6 +112,10 @@ impl Filter {
             && self.rule.is_none_or(|wanted| rules.contains(&wanted))
             && (!self.filters_risk() || (least..=most).contains(&found.risk))
     }
+}
+
+fn is_backdated_before(event: &LeafEvent, end_ns: u64) -> bool {
+    matches!(event, LeafEvent::Charge(charge) if charge.backdated_ns().is_some_and(|at_ns| at_ns < end_ns))
 }
 
 /// Returns the tenant and agent of an event. Both are [`KeyedId::NONE`] if the event does not

@@ -438,6 +438,8 @@ pub struct ChargeLeaf {
     pub source: u8,
     /// Leaf index of the decision that an adjustment corrects, or 0 if there is none.
     pub decision: u64,
+    /// The time at which a backdated adjustment takes effect, in nanoseconds. 0 for any other charge.
+    pub effective_ns: u64,
     /// The amounts, as `(unit, amount)`. A negative amount is a credit.
     pub amounts: Vec<(KeyedId, i64)>,
     /// The matching budgets, each with the charge's effect as an index into `ChargeEffect::ALL`.
@@ -451,6 +453,11 @@ impl ChargeLeaf {
     pub const ADJUSTMENT: u8 = 1;
     /// The value of `source` for reported usage whose cost is an estimate.
     pub const ESTIMATE: u8 = 2;
+
+    /// Returns the time at which the charge takes effect, if it is backdated.
+    pub fn backdated_ns(&self) -> Option<u64> {
+        (self.effective_ns != 0).then_some(self.effective_ns)
+    }
 
     /// Returns the amount that this leaf charges for each cost unit, like
     /// [`ReservationLeaf::charged`].

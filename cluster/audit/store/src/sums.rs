@@ -7,6 +7,9 @@
 //! completed, *closed* hour is stored in a file. Each completed day also gets a file, so that a
 //! query over a long period reads few files.
 //!
+//! A backdated adjustment is stored with the hour in which it was recorded, so closed files never
+//! change. That hour's file name says how far back it reaches, and queries of earlier periods read it too.
+//!
 //! A missing or corrupt file is rebuilt from its leaves. If an hour's leaves exist only in the
 //! backup, a new replica does not rebuild that hour's file but copies it from another replica.
 
@@ -55,6 +58,8 @@ pub struct HourFile {
     pub hour: u64,
     /// The half-open range of leaf indexes that the file covers.
     pub leaves: (u64, u64),
+    /// See [`Block::backdated_to`].
+    pub backdated_to: Option<u64>,
     /// Content of the file.
     pub bytes: Vec<u8>,
 }
@@ -85,7 +90,12 @@ impl AuditStore {
         let sums = self.lock_sums().await.ok()?;
         let block = &sums.hours[sums.hours.binary_search_by_key(&first, |hour| hour.leaves.start).ok()?];
         let bytes = files::read_compressed(self, block).await.ok()?.to_vec();
-        Some(HourFile { hour: block.hours.start, leaves: (first, block.leaves.end), bytes })
+        Some(HourFile {
+            hour: block.hours.start,
+            leaves: (first, block.leaves.end),
+            backdated_to: block.backdated_to,
+            bytes,
+        })
     }
 
     /// Closes the open hour with a file copied from another replica, instead of aggregating the
@@ -94,14 +104,15 @@ impl AuditStore {
     ///
     /// # Errors
     /// Fails on a disk I/O error or if this replica has been stopped.
-    pub async fn adopt_hour(&self, HourFile { hour, leaves: (first, next), bytes }: HourFile) -> io::Result<bool> {
+    pub async fn adopt_hour(&self, file: HourFile) -> io::Result<bool> {
+        let HourFile { hour, leaves: (first, next), backdated_to, bytes } = file;
         let mut sums = self.lock_sums().await?;
         if first != sums.open.leaves.start || next <= first || next > self.trail.end() {
             return Ok(false);
         }
-        let block = Block { hours: hour..hour.saturating_add(1), leaves: first..next };
+        let block = Block { hours: hour..hour.saturating_add(1), leaves: first..next, backdated_to };
         files::write_compressed(self, &block, bytes).await?;
-        sums.open = Block { hours: block.hours.clone(), leaves: next..next };
+        sums.open = Block::new(block.hours.clone(), next..next);
         sums.hours.push(block);
         sums.table.clear_rows();
         Ok(true)
@@ -129,10 +140,12 @@ impl AuditStore {
                 files::write(self, pool, &sums.open, sums.table.rows()).await?;
                 sums.hours.push(sums.open.clone());
                 sums.open.leaves.start = leaf.leaf_index;
+                sums.open.backdated_to = None;
                 sums.table.clear_rows();
             }
             self.add_to_sums(&mut sums.table, &leaf).await?;
             sums.open.hours = hour..hour + 1;
+            sums.open.backdated_to = sums.open.backdated_to.into_iter().chain(table::effective_hour(&leaf)).min();
             sums.open.leaves.end = leaf.leaf_index + 1;
         }
         self.close_days(pool, sums).await?;
@@ -153,11 +166,14 @@ impl AuditStore {
                 |day: &&Block| query.buckets.start_of(day.hours.start) == query.buckets.start_of(day.hours.end - 1);
             let days: Vec<&Block> = sums.days.iter().filter(is_within).filter(is_undivided).collect();
             let is_alone = |hour: &&Block| days.iter().all(|day| !day.leaves.contains(&hour.leaves.start));
-            let hours = sums.hours.iter().filter(is_within).filter(is_alone);
+            let is_needed = |hour: &&Block| {
+                query.hours.0 <= hour.hours.start && hour.backdated_to.unwrap_or(hour.hours.start) < query.hours.1
+            };
+            let hours = sums.hours.iter().filter(is_needed).filter(is_alone);
             let blocks: Vec<Block> = hours.chain(days.iter().copied()).cloned().collect();
             (
                 blocks,
-                Some(&sums.open).filter(is_within).map(|open| (open.hours.start, files::encode(&sums.table.rows()))),
+                Some(&sums.open).filter(is_needed).map(|open| (open.hours.start, files::encode(&sums.table.rows()))),
             )
         };
         let mut grouped = Grouped::new(query);
@@ -184,7 +200,7 @@ impl AuditStore {
             }
         }
         days.retain(|day| day.leaves.end <= next);
-        Ok(Sums { hours, days, days_from: 0, open: Block { hours: 0..1, leaves: next..next }, table: Table::default() })
+        Ok(Sums { hours, days, days_from: 0, open: Block::new(0..1, next..next), table: Table::default() })
     }
 
     /// Writes a daily file for each closed day that has records in more than one hour.
@@ -193,8 +209,7 @@ impl AuditStore {
         let waiting = &sums.hours[sums.hours.partition_point(|hour| hour.leaves.start < sums.days_from)..];
         for hours in waiting.chunk_by(|one, other| one.hours.start / 24 == other.hours.start / 24) {
             let start = hours[0].hours.start / 24 * 24;
-            let day =
-                Block { hours: start..start + 24, leaves: hours[0].leaves.start..hours[hours.len() - 1].leaves.end };
+            let day = Block::new(start..start + 24, hours[0].leaves.start..hours[hours.len() - 1].leaves.end);
             if start == today && day.leaves.end == sums.open.leaves.start {
                 break;
             }

@@ -5,6 +5,7 @@
 //!   beyond its cap.
 //! - An *adjustment* is an operator's correction. It is refused unless it changes a budget. It is
 //!   also refused if one of its units is counted by budgets, but none of them can be changed.
+//!   A backdated adjustment may correct only the statistics, because its window may have ended.
 //!
 //! Both kinds are deduplicated by request id, like decisions. [`crate::quota::charge`] determines
 //! the effect on each budget.
@@ -38,7 +39,7 @@ impl Ledger {
         let has_credit = charge.amounts.iter().any(|(_, amount)| *amount < 0);
         let reserved = if has_credit { self.reserved() } else { BTreeMap::new() };
         let mut limits = self.quota.plan_charge(charge, &reserved, self.now_ns);
-        if charge.is_adjustment && !is_effective(&limits) {
+        if charge.is_adjustment && !is_effective(charge, &limits) {
             return OutcomeV1::ChargeRefused(limits);
         }
 
@@ -76,8 +77,12 @@ impl Ledger {
     }
 }
 
-/// Returns `true` if a budget matches, and each unit that budgets count changes at least one.
-fn is_effective(limits: &[ChargedLimitV1]) -> bool {
-    let is_changed = |unit| limits.iter().any(|limit| limit.unit == unit && limit.effect == ChargeEffect::Applied);
-    !limits.is_empty() && limits.iter().all(|limit| is_changed(limit.unit))
+/// Returns `true` if an adjustment has something to correct, and each unit that budgets count either
+/// changes one of them or belongs to an earlier window.
+fn is_effective(charge: &ChargeV1, limits: &[ChargedLimitV1]) -> bool {
+    if limits.is_empty() {
+        return charge.effective_ns.is_some() && !charge.amounts.is_empty();
+    }
+    let is_valid = |limit: &ChargedLimitV1| matches!(limit.effect, ChargeEffect::Applied | ChargeEffect::EarlierWindow);
+    limits.iter().all(|limit| limits.iter().any(|other| other.unit == limit.unit && is_valid(other)))
 }

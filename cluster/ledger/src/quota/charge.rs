@@ -18,7 +18,7 @@ use super::bucket::{Bucket, Meter};
 use super::judgement::{LimitCheck, QuotaCheck, report};
 use super::table::Limit;
 use super::{BucketKey, Claim, Quota, Subject};
-use crate::command::{BudgetGateV1, ChargeV1, CorrectedV1};
+use crate::command::{BudgetGateV1, ChargeV1};
 use crate::outcome::{ChargedLimitV1, QuotaV1};
 
 impl Limit {
@@ -74,10 +74,9 @@ impl Quota {
                 None => (meter.units(meter.used(bucket, now_ns)), bucket.is_none() && !self.admits(key.tenant)),
             };
             let spent = used.saturating_sub(reserved.get(&(key.limit, key.key)).copied().unwrap_or(0));
-            let is_earlier = |corrected: CorrectedV1| {
-                corrected.at_ns < limit.window_start_ns(now_ns) || corrected.control_rev < limit.born
-            };
-            let effect = if charge.corrects.is_some_and(is_earlier) {
+            let is_earlier = charge.effective_ns.is_some_and(|at_ns| at_ns < limit.window_start_ns(now_ns))
+                || charge.corrects.is_some_and(|corrected| corrected.control_rev < limit.born);
+            let effect = if is_earlier {
                 ChargeEffect::EarlierWindow
             } else if amount < 0 && lease.is_some() && meter.is_flow() {
                 ChargeEffect::SharedRolling

@@ -381,7 +381,8 @@ impl Script {
             amounts,
             is_adjustment: name != "report",
             is_estimated: false,
-            corrects: made_ns.map(|made_ns| CorrectedV1 { leaf_index: 1, at_ns: START_NS + made_ns, control_rev }),
+            corrects: made_ns.map(|_| CorrectedV1 { leaf_index: 1, control_rev }),
+            effective_ns: made_ns.map(|made_ns| START_NS + made_ns),
             body_commitment: [0; 32],
             sealing: None,
         };

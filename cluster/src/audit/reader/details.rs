@@ -174,7 +174,10 @@ impl<'v> RecordDescriber<'v> {
                 details.estimated = ended.estimated == 1;
                 details.cost_source = ended.cost_source();
             }
-            LeafEvent::Charge(charge) => details.estimated = charge.source == ChargeLeaf::ESTIMATE,
+            LeafEvent::Charge(charge) => {
+                details.estimated = charge.source == ChargeLeaf::ESTIMATE;
+                details.effective_at = charge.backdated_ns().map(rfc3339);
+            }
             LeafEvent::DenialsRepeated(repeats) => details.count = Some(repeats.count),
             LeafEvent::Notice(notice) => details.text = Some(notice_text(view, notice)),
             LeafEvent::SubjectsErased(erased) => {

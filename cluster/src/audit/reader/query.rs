@@ -297,6 +297,7 @@ fn filter_of(reader: &AuditReader, view: &ControlView, query: &EntryQuery) -> Re
         region: None,
         tenant: tenant.map(|tenant| tenant.id),
         from_ns: query.from_ns,
+        effective_before_ns: query.effective_before_ns,
         to_ns: query.to_ns,
         verdict: query.verdict.as_deref().map(verdict_of).transpose()?,
         risk_min: risk(query.risk_min)?,

@@ -251,6 +251,7 @@ fn charged(charge: &ChargeV1, limits: &[ChargedLimitV1]) -> LeafEvent {
         action_kind: charge.kind as u8,
         source,
         decision: charge.corrects.map_or(0, |corrected| corrected.leaf_index),
+        effective_ns: charge.effective_ns.unwrap_or(0),
         amounts: charge.amounts.clone(),
         quota: limits.iter().take(QUOTA_MAX).map(|limit| (quota(&limit.quota), limit.effect as u8)).collect(),
     }))

@@ -26,6 +26,7 @@ use crate::audit::reader::{details, entry};
 use crate::decide::replica::PartitionReplica;
 use crate::decide::reply::unit_name;
 use crate::quota::Quota;
+use crate::quota::charge::backdate::{self, Backdate};
 use crate::quota::charge::{ChargeRequestV1, CorrectionV1};
 use crate::quota::usage::last_decision;
 use crate::runtime::problem::not_found;
@@ -65,7 +66,8 @@ pub(super) async fn prepare(
         }
         let control_rev = ControlRevision(decided.control_rev);
         charge.region = decided.region;
-        charge.corrects = Some(CorrectedV1 { leaf_index: id.leaf_index, at_ns, control_rev });
+        charge.corrects = Some(CorrectedV1 { leaf_index: id.leaf_index, control_rev });
+        charge.effective_ns = Some(at_ns);
         check_owners(quota, replica, correction.party, charge)?;
         if has_credit(charge) {
             let charged = charged_for(quota, replica, id.leaf_index, &decided).await?;
@@ -73,6 +75,10 @@ pub(super) async fn prepare(
         }
         return Ok(());
     }
+
+    let tenant = quota.rules.tenant(&call.tenant)?;
+    let backdate = backdate::resolve(&correction.date, tenant.time_zone(), quota.env.clock.wall_ns())?;
+    charge.effective_ns = backdate.as_ref().map(|backdate| backdate.at_ns);
 
     // Budgets can select by cohort and region, which are taken from the agent's latest action.
     let is_known = replica.machine.lock().ledger.knows(&charge.actor);
@@ -86,7 +92,7 @@ pub(super) async fn prepare(
     }
     check_owners(quota, replica, correction.party, charge)?;
     if has_credit(charge) {
-        check_agent_credit(quota, replica, call, charge).await?;
+        check_agent_credit(quota, replica, call, charge, backdate.as_ref()).await?;
     }
     Ok(())
 }
@@ -191,19 +197,29 @@ fn add(charged: &mut Charged, amounts: impl Iterator<Item = (KeyedId, i128)>) {
 }
 
 /// Checks a credit against the spending of the agent, and of the model if one is named, since the
-/// hour in which the longest matching window began.
+/// hour in which the longest matching window began. A backdated credit is checked against the
+/// calendar month of its date instead.
 async fn check_agent_credit(
     quota: &Quota,
     replica: &PartitionReplica,
     call: &Action,
     charge: &ChargeV1,
+    backdate: Option<&Backdate>,
 ) -> Result<(), Problem> {
     let clock = &quota.env.clock;
     let start_ns = replica.machine.lock().ledger.charge_window_start_ns(charge, clock.wall_ns());
     let may_have_moved = !replica.machine.lock().ledger.ownership().predecessors.is_empty();
     // Without a matching budget, the ledger refuses the adjustment. If the agent has moved here,
     // part of its spending is in another partition's aggregates, so only the ledger checks it.
-    let Some(start_ns) = start_ns.filter(|_| !may_have_moved) else { return Ok(()) };
+    // The ledger cannot check a backdated credit, so that is limited to the spending known here.
+    let (hours, period) = match (backdate, start_ns) {
+        (Some(backdate), _) if may_have_moved => (backdate.month_hours, "in that month in its current partition"),
+        (Some(backdate), _) => (backdate.month_hours, "in that month"),
+        (None, Some(start_ns)) if !may_have_moved => {
+            ((start_ns / HOUR_NS, u64::MAX), "in the current window; to correct earlier spending, give its date")
+        }
+        (None, _) => return Ok(()),
+    };
 
     let pool = &*quota.env.blocking_pool;
     let until = clock.now() + CATCH_UP_TIMEOUT;
@@ -214,14 +230,14 @@ async fn check_agent_credit(
         }
     }
     let query = SumsQuery {
-        hours: (start_ns / HOUR_NS, u64::MAX),
+        hours,
         tenants: vec![charge.actor.tenant.0],
         agent: Some(charge.actor.agent.0),
         by: vec![StatsBy::Tool],
         ..SumsQuery::default()
     };
     let sums = replica.store.query_sums(pool, query).await.map_err(entry::internal)?;
-    if sums.has_overflowed {
+    if sums.has_overflowed && backdate.is_none() {
         return Ok(());
     }
 
@@ -234,11 +250,11 @@ async fn check_agent_credit(
         }
         add(&mut of_agent, spend);
     }
-    check_credit(quota, charge, &of_agent, &format!("agent {:?} in the current window", call.agent))?;
+    check_credit(quota, charge, &of_agent, &format!("agent {:?} {period}", call.agent))?;
     if call.name.is_empty() {
         return Ok(());
     }
-    check_credit(quota, charge, &of_model, &format!("this agent's calls to {:?} in the current window", call.name))
+    check_credit(quota, charge, &of_model, &format!("this agent's calls to {:?} {period}", call.name))
 }
 
 /// Refuses a credit that exceeds `charged`, which is the net charge of `what`.

@@ -388,6 +388,7 @@ pub fn meaning(entry: &EntryView) -> Vec<String> {
         body("approver").map(|approver| format!("by {approver}")),
         body("reason").map(str::to_owned),
         (!charged.is_empty()).then(|| format!("charged {charged}")),
+        details.effective_at.as_ref().map(|at| format!("effective {at}")),
     ];
     parts.into_iter().flatten().collect()
 }

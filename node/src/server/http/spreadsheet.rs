@@ -1,9 +1,10 @@
 //! Serves audit entries as CSV, using the same writer as `nethical audit export`.
 
 use nethical_cli::audit::export::sheet;
-use nethical_protocol::api::{EntryQuery, ListEntries};
+use nethical_protocol::api::{EntryQuery, EntryView, ListEntries};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::SEARCH_PAGE_MAX;
+use nethical_protocol::time::absolute;
 
 use super::call::{Call, Handled, Reply};
 use super::endpoint::endpoints;
@@ -13,6 +14,9 @@ use super::mask;
 const PAGES_MAX: usize = 20;
 /// The size after which no further page is added to a response.
 const TEXT_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Prefix of a cursor that has passed the period's own entries, and continues with the adjustments
+/// that were recorded later.
+const LATER: &str = "later.";
 
 endpoints! {
     "audit";
@@ -22,7 +26,8 @@ endpoints! {
     /// A model call is one row, with its tokens and cost, and appears once it has been charged. The
     /// column `usd` adds up to the spending in `GET /v1/stats` between the same `from` and `to`. A
     /// filter other than by tenant, agent, home, partition or time selects single entries instead,
-    /// so the cost of a call may then be missing.
+    /// so the cost of a call may then be missing. Without such a filter, `from` and `to` select
+    /// adjustments by their effective time, and those that were recorded after `to` come last.
     ///
     /// The parameters are the same as for `GET /v1/audit/entries`, except that a page covers up to
     /// 20,000 entries by default. Every page starts with a header
@@ -41,12 +46,15 @@ pub async fn entries(call: Call) -> Handled {
     let mut query: EntryQuery = call.query()?;
     let pages_max = if query.limit.is_some() { 1 } else { PAGES_MAX };
     query.limit = query.limit.or(Some(SEARCH_PAGE_MAX));
-    let write = if selects_whole_calls(&query) { sheet::write_calls } else { sheet::write };
+    let is_spending = selects_whole_calls(&query);
+    let write = if is_spending { sheet::write_calls } else { sheet::write };
 
     let mut text = String::new();
     let mut lost: u64 = 0;
     for _ in 0..pages_max {
-        let mut page = call.api.call(ListEntries { query: query.clone() }).await?;
+        let later = later_adjustments(&query).filter(|_| is_spending);
+        let is_later = later.is_some();
+        let mut page = call.api.call(ListEntries { query: later.unwrap_or_else(|| query.clone()) }).await?;
         if !page.missing_partitions.is_empty() {
             let detail = format!(
                 "the audit records of partitions {:?} cannot be read from this node, so nothing was exported; \
@@ -55,14 +63,23 @@ pub async fn entries(call: Call) -> Handled {
             );
             return Err(Problem::new(Code::NotReady, detail));
         }
+        if is_spending {
+            page.entries.retain(|entry| !is_backdated_before(entry, query.from_ns.unwrap_or(0)));
+        }
         if call.server.cookies.session(&call.headers).is_some() {
             mask::response(&mut page);
         }
 
         let rows = write(&page.entries, text.is_empty());
         text += &rows.map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
-        lost = page.lost_records.iter().map(|lost| lost.last - lost.first + 1).sum();
-        query.cursor = page.more.then_some(page.cursor);
+        lost = lost.max(page.lost_records.iter().map(|lost| lost.last - lost.first + 1).sum());
+        query.cursor = if is_later {
+            page.more.then(|| format!("{LATER}{}", page.cursor))
+        } else if page.more {
+            Some(page.cursor)
+        } else {
+            (is_spending && query.to_ns.is_some()).then(|| LATER.to_owned())
+        };
         if query.cursor.is_none() || text.len() >= TEXT_BYTES_MAX {
             break;
         }
@@ -76,6 +93,25 @@ pub async fn entries(call: Call) -> Handled {
         Some(cursor) => reply.header("nethical-next-cursor", cursor),
         None => reply,
     })
+}
+
+/// Returns the query for the adjustments that were recorded after the period but take effect before
+/// its end, if the cursor has reached them.
+fn later_adjustments(query: &EntryQuery) -> Option<EntryQuery> {
+    let cursor = query.cursor.as_deref()?.strip_prefix(LATER)?;
+    let end_ns = query.to_ns?;
+    Some(EntryQuery {
+        kind: Some("charge".to_owned()),
+        from_ns: Some(end_ns),
+        to_ns: None,
+        effective_before_ns: Some(end_ns),
+        cursor: (!cursor.is_empty()).then(|| cursor.to_owned()),
+        ..query.clone()
+    })
+}
+
+fn is_backdated_before(entry: &EntryView, start_ns: u64) -> bool {
+    entry.details.effective_at.as_deref().and_then(absolute).is_some_and(|at_ns| at_ns < start_ns)
 }
 
 /// Returns `true` if the query's filters treat a decision and its settlement alike.

@@ -76,7 +76,7 @@ const QUOTA_BYTES: usize = 29;
 const ENTROPY_BYTES: usize = 1;
 const USER_BYTES: usize = 16;
 /// Total length in bytes of the fixed-size fields of a `ChargeLeaf`.
-const CHARGE_BYTES: usize = 124;
+const CHARGE_BYTES: usize = 132;
 /// Total length in bytes of the fixed-size fields of a `ReservationLeaf`.
 const END_BYTES: usize = 69;
 const END_COST_BYTES: usize = 32;
@@ -114,9 +114,8 @@ layout!(ApprovalLeaf: slot, tenant, agent, decision, state, digest, approver, us
 layout!(RepeatedDenialsLeaf: slot, tenant, agent, decision, count, user);
 layout!(NoticeLeaf: slot, tenant, agent, decision, partition, kind, number, amount, bound);
 layout!(ErasedLeaf: tenant, subject, below);
-layout!(
-    ChargeLeaf: slot, tenant, agent, session, cohort, tool, region, action_kind, source, decision, amounts, quota, user
-);
+layout!(ChargeLeaf: slot, tenant, agent, session, cohort, tool, region, action_kind, source, decision, effective_ns,
+    amounts, quota, user);
 
 /// An error from decoding a leaf.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -303,13 +303,14 @@ fn the_bytes_of_the_other_kinds_are_pinned() {
                 slot: 2,
                 source: ChargeLeaf::ADJUSTMENT,
                 decision: 5,
+                effective_ns: 7,
                 amounts: vec![(id(3), -2)],
                 user: id(4),
                 ..ChargeLeaf::default()
             })),
             "0b",
             format!(
-                "0200{}0001050000000000000001{}feffffffffffffff00{}",
+                "0200{}00010500000000000000070000000000000001{}feffffffffffffff00{}",
                 "00".repeat(96),
                 "03".repeat(16),
                 "04".repeat(16)

@@ -196,6 +196,7 @@ fn filters() -> impl Strategy<Value = Filter> {
             tool: tool.map(|number| id(4, number)),
             cohort: None,
             region: None,
+            effective_before_ns: None,
             from_ns: from.map(|seconds| seconds * SECONDS),
             to_ns: to.map(|seconds| seconds * SECONDS),
             verdict,

@@ -23,23 +23,35 @@ pub struct Block {
     pub hours: Range<u64>,
     /// The leaf indexes that the block covers.
     pub leaves: Range<u64>,
+    /// The earliest effective hour of an hour's backdated adjustments. It is not set for a day.
+    pub backdated_to: Option<u64>,
 }
 
 impl Block {
+    pub(super) fn new(hours: Range<u64>, leaves: Range<u64>) -> Self {
+        Self { hours, leaves, backdated_to: None }
+    }
+
     /// Returns `true` if the block covers a day instead of a single hour.
     pub fn is_day(&self) -> bool {
         self.hours.end - self.hours.start > 1
     }
 
     fn file_name(&self) -> String {
-        format!("{:08}-{:08}-{}-{}.sums1", self.hours.start, self.hours.end, self.leaves.start, self.leaves.end)
+        let backdated = self.backdated_to.map(|hour| format!("-{hour:08}")).unwrap_or_default();
+        format!(
+            "{:08}-{:08}-{}-{}{backdated}.sums1",
+            self.hours.start, self.hours.end, self.leaves.start, self.leaves.end
+        )
     }
 
     fn of_file(name: &str) -> Option<Self> {
         let numbers: Option<Vec<u64>> =
             name.strip_suffix(".sums1")?.split('-').map(|number| number.parse().ok()).collect();
-        let [first, end, from, to] = numbers?[..] else { return None };
-        (first < end && from < to).then_some(Self { hours: first..end, leaves: from..to })
+        let numbers = numbers?;
+        let ([first, end, from, to] | [first, end, from, to, _]) = numbers[..] else { return None };
+        let backdated_to = numbers.get(4).copied();
+        (first < end && from < to).then_some(Self { hours: first..end, leaves: from..to, backdated_to })
     }
 }
 

@@ -182,7 +182,9 @@ impl Grouped {
         let [agent, tool, model, region, verdict, rule] =
             [StatsBy::Agent, StatsBy::Tool, StatsBy::Model, StatsBy::Region, StatsBy::Verdict, StatsBy::Rule]
                 .map(|by| query.by.contains(&by));
-        let hour = query.buckets.start_of(hour);
+        let bucket_of =
+            |hour: u64| (query.hours.0..query.hours.1).contains(&hour).then(|| query.buckets.start_of(hour));
+        let of_table = bucket_of(hour);
         let pick = |is_asked: bool, id: Id| if is_asked { id } else { Id::default() };
         let mut split = Vec::new();
         for of_tenant in rows.chunk_by(|one, other| one.0.tenant == other.0.tenant) {
@@ -192,6 +194,8 @@ impl Grouped {
             }
             let total = totals.entry(tenant).or_default();
             for (key, counts) in of_tenant.iter().map(|row| (&row.0, &row.1)) {
+                let bucket = key.effective_hour.as_ref().map_or(of_table, |hour| bucket_of(hour.to_native()));
+                let Some(hour) = bucket else { continue };
                 *has_overflowed |= key.agent == Id::default();
                 let (counted, grounds) = match key.observed.as_ref() {
                     _ if !query.observed => (key.verdict, &key.grounds),
@@ -245,7 +249,7 @@ fn unpriced_tokens(query: &SumsQuery, key: &ArchivedKey, counts: &ArchivedCounts
     let amount_in = |units: &[Id]| {
         counts.spend.iter().find(|spent| units.binary_search(&spent.0).is_ok()).map(|spent| spent.1.to_native())
     };
-    if key.kind != ActionKind::ModelCall as u8 || amount_in(&query.money).is_some() {
+    if key.kind != ActionKind::ModelCall as u8 || key.effective_hour.is_some() || amount_in(&query.money).is_some() {
         return 0;
     }
     amount_in(&query.tokens).and_then(|tokens| u64::try_from(tokens).ok()).unwrap_or(0)
@@ -288,8 +292,13 @@ mod tests {
             row(ActionKind::ModelCall, vec![(tokens, 40), (money, 3)]),
             row(ActionKind::ToolCall, vec![(tokens, 5)]),
         ];
-        let query =
-            SumsQuery { tenants: vec![[1; 16]], tokens: vec![tokens], money: vec![money], ..SumsQuery::default() };
+        let query = SumsQuery {
+            hours: (0, 1),
+            tenants: vec![[1; 16]],
+            tokens: vec![tokens],
+            money: vec![money],
+            ..SumsQuery::default()
+        };
         let mut grouped = Grouped::new(query);
         grouped.add(0, &encode(&rows)).expect("valid rows");
         assert_eq!(grouped.totals[&[1u8; 16]].unpriced_tokens, 700);
@@ -297,7 +306,7 @@ mod tests {
 
     #[test]
     fn rows_without_an_agent_are_reported_even_if_a_filter_excludes_them() {
-        let query = SumsQuery { tenants: vec![[1; 16]], tool: Some([3; 16]), ..SumsQuery::default() };
+        let query = SumsQuery { hours: (0, 1), tenants: vec![[1; 16]], tool: Some([3; 16]), ..SumsQuery::default() };
         let mut grouped = Grouped::new(query);
         for (tenant, agent, expected) in [(1, 7, false), (2, 0, false), (1, 0, true)] {
             let key = Key { tenant: [tenant; 16], agent: [agent; 16], ..Key::default() };

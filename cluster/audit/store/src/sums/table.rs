@@ -11,6 +11,8 @@ use nethical_audit::leaf::{ChargeLeaf, LeafEvent, LeafV1, reason};
 use nethical_ledger::outcome::ApprovalState;
 use nethical_protocol::taxonomy::Classification;
 
+use super::HOUR_NS;
+
 /// Maximum number of rows per tenant and in total. Once a limit is reached, no more detailed rows
 /// are created. A leaf without a row is then counted in a coarser row, which is keyed only by
 /// tenant, action kind and verdict.
@@ -42,6 +44,8 @@ pub struct Key {
     pub agent: Id,
     pub tool: Id,
     pub region: Id,
+    /// For backdated adjustments, the hour in which the row counts instead of its table's hour.
+    pub effective_hour: Option<u64>,
     /// Position in `ActionKind::ALL`.
     pub kind: u8,
     /// Position in `Verdict::ALL`.
@@ -63,7 +67,16 @@ impl Key {
         if let LeafEvent::Charge(charge) = &leaf.event {
             let [tenant, agent, tool, region] =
                 [charge.tenant, charge.agent, charge.tool, charge.region].map(|id| id.0);
-            return Some(Self { tenant, agent, tool, region, kind: charge.action_kind, ..Self::default() });
+            let effective_hour = effective_hour(leaf);
+            return Some(Self {
+                tenant,
+                agent,
+                tool,
+                region,
+                effective_hour,
+                kind: charge.action_kind,
+                ..Self::default()
+            });
         }
         let LeafEvent::Decision(decided) = &leaf.event else { return None };
         let is_by_policy = decided.is_allowed() || decided.policy_verdict >= 2;
@@ -88,6 +101,7 @@ impl Key {
             agent,
             tool,
             region,
+            effective_hour: None,
             kind: decided.action_kind,
             verdict: decided.verdict,
             grounds,
@@ -118,6 +132,12 @@ fn causes(verdict: u8, is_by_policy: bool, rules: &[[u8; 8]], reasons: &[(u8, u6
     grounds.sort_unstable();
     grounds.dedup();
     grounds
+}
+
+/// Returns the hour in which a leaf counts, if it is an adjustment that is dated in an earlier hour.
+pub(super) fn effective_hour(leaf: &LeafV1) -> Option<u64> {
+    let LeafEvent::Charge(charge) = &leaf.event else { return None };
+    charge.backdated_ns().map(|at_ns| at_ns / HOUR_NS).filter(|hour| *hour < leaf.now_ns / HOUR_NS)
 }
 
 /// The values that are aggregated under one key.
@@ -246,6 +266,7 @@ impl Table {
                     kind: key.kind,
                     verdict: key.verdict,
                     observed: key.observed,
+                    effective_hour: key.effective_hour,
                     ..Key::default()
                 };
             }

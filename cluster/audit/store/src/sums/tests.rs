@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use nethical_analysis::detect;
 use nethical_audit::leaf::{
-    ApprovalLeaf, DecisionLeaf, LeafEvent, LeafV1, ObservedLeaf, RepeatedDenialsLeaf, ReservationLeaf, reason,
+    ApprovalLeaf, ChargeLeaf, DecisionLeaf, LeafEvent, LeafV1, ObservedLeaf, RepeatedDenialsLeaf, ReservationLeaf,
+    reason,
 };
 use nethical_env::clock::RealClock;
 use nethical_env::{Disk, InlinePool};
@@ -34,7 +35,7 @@ struct Traffic(Vec<(LeafV1, KeyedId, Count)>);
 
 impl Traffic {
     /// Generates a decision every ten minutes. Its follow-up event comes 90 minutes later, and a
-    /// late settlement comes five hours after the decision.
+    /// late settlement comes five hours after the decision. A few credits are backdated by 40 hours.
     fn generate() -> Self {
         let mut traffic = Self::default();
         let mut decisions = Vec::new();
@@ -49,6 +50,18 @@ impl Traffic {
             if let Some(of) = step.checked_sub(30).filter(|of| of % 8 == 4) {
                 let late = settlement(of, decisions[of as usize], ReservationLeaf::LATE, 30);
                 traffic.push(step, of, late, ([0; 5], [0; 4], -70));
+            }
+            if step % 100 == 99 {
+                let credit = ChargeLeaf {
+                    tenant: TENANT,
+                    agent: agent_of(step),
+                    source: ChargeLeaf::ADJUSTMENT,
+                    effective_ns: (FIRST_HOUR + step / 6 - 40) * HOUR_NS,
+                    amounts: vec![(MONEY, -9)],
+                    user: user_of(step),
+                    ..ChargeLeaf::default()
+                };
+                traffic.push(step, step, LeafEvent::Charge(Box::new(credit)), ([0; 5], [0; 4], -9));
             }
         }
         traffic
@@ -95,7 +108,10 @@ impl Traffic {
     fn count(&self, size: usize, query: &SumsQuery) -> BTreeMap<(u64, KeyedId), Count> {
         let mut counted = BTreeMap::<_, Count>::new();
         for (leaf, agent, (verdicts, approvals, money)) in &self.0[..size] {
-            let hour = leaf.now_ns / HOUR_NS;
+            let hour = match &leaf.event {
+                LeafEvent::Charge(charge) => charge.effective_ns / HOUR_NS,
+                _ => leaf.now_ns / HOUR_NS,
+            };
             if (query.hours.0..query.hours.1).contains(&hour) {
                 let step = query.buckets.start_of(hour);
                 let sum = counted.entry((step, *agent)).or_default();

@@ -19,7 +19,7 @@ use nethical_protocol::time::rfc3339;
 use crate::audit::query::{changes, meaning, reasons};
 
 /// The header row. Append new columns at the end.
-const COLUMNS: [&str; 23] = [
+const COLUMNS: [&str; 24] = [
     "time",
     "id",
     "kind",
@@ -43,6 +43,7 @@ const COLUMNS: [&str; 23] = [
     "user",
     "estimated",
     "observed_verdict",
+    "effective_time",
 ];
 /// Maximum number of characters of an action's arguments. Longer arguments are truncated.
 const ARGUMENTS_CHARS_MAX: usize = 4_000;
@@ -135,7 +136,8 @@ fn row(entry: &EntryView, decisions: u64) -> Vec<String> {
     let user = details.user.as_deref().unwrap_or_default();
     let observed = entry.decision.as_ref().and_then(|decision| decision.observed.as_ref());
     let observed = observed.map_or("", |observed| observed.verdict.as_str());
-    let last = [escape_formulas(user), details.estimated.to_string(), observed.to_owned()];
+    let effective_time = details.effective_at.clone().unwrap_or_else(|| rfc3339(entry.at_ns));
+    let last = [escape_formulas(user), details.estimated.to_string(), observed.to_owned(), effective_time];
     texts.iter().map(|text| escape_formulas(text)).chain(numbers).chain(last).collect()
 }
 

@@ -61,7 +61,7 @@ async fn every_control_route_calls_the_service() {
             "GET",
             "/v1/audit/entries?tenant=t&agent=a&from=1970-01-01T00:00:01Z&to=2000000000&risk_min=7&text=refund%20now&order=asc&limit=9",
             Value::Null,
-            "ListEntries EntryQuery { group: None, tenant: Some(\"t\"), home: None, agent: Some(\"a\"), session: None, tool: None, from_ns: Some(1000000000), to_ns: Some(2000000000), verdict: None, risk_min: Some(7), risk_max: None, rule: None, kind: None, text: Some(\"refund now\"), user: None, observed: false, estimated: false, order: Some(\"asc\"), cursor: None, limit: Some(9), from_end: false, cursors: false }",
+            "ListEntries EntryQuery { group: None, tenant: Some(\"t\"), home: None, agent: Some(\"a\"), session: None, tool: None, from_ns: Some(1000000000), to_ns: Some(2000000000), verdict: None, risk_min: Some(7), risk_max: None, rule: None, kind: None, text: Some(\"refund now\"), user: None, observed: false, estimated: false, order: Some(\"asc\"), cursor: None, limit: Some(9), from_end: false, cursors: false, effective_before_ns: None }",
         ),
         (
             "GET",

@@ -122,6 +122,7 @@ fn filters() -> impl Strategy<Value = Filter> {
                 tool: tool.map(|number| id(4, number)).filter(|id| !id.is_none()),
                 cohort: None,
                 region: None,
+                effective_before_ns: None,
                 rule: named.map(rule),
                 from_ns,
                 to_ns,
