@@ -312,6 +312,8 @@ pub struct LeaseGrantV1 {
     pub used: u64,
     /// This partition's share of `used`.
     pub told: u64,
+    /// The units that a denied call needed, or 0. See [`crate::quota::state`].
+    pub headroom: u64,
 }
 
 /// The idempotency key of a command.

@@ -58,6 +58,7 @@ pub mod refill;
 pub mod renewal;
 pub mod reservation;
 pub mod rolling;
+pub mod state;
 pub mod table;
 pub mod whole;
 pub mod zone;
@@ -222,6 +223,10 @@ pub struct Quota {
     /// The last counter that the sweep visited. It is part of the replicated state because it
     /// determines which counters are removed next.
     pub(crate) swept_to: Option<BucketKey>,
+    /// The budget counters that have denied a call for lack of room.
+    pub(crate) denials: FairMap<BucketKey, state::Denial>,
+    /// Like `swept_to`, for `denials`.
+    pub(crate) denials_swept_to: Option<BucketKey>,
 }
 
 impl Quota {
@@ -437,6 +442,7 @@ impl Quota {
     /// Visits the next `count` counters in round-robin order, and removes any that are unused or
     /// belong to a removed limit. This does not change any verdict under the active limits.
     pub fn sweep(&mut self, now_ns: u64, count: usize) {
+        self.sweep_denials(now_ns, count);
         let limits = &self.limits;
         self.swept_to = self.buckets.sweep(self.swept_to, count, |key, bucket, _| {
             let limit = limits.version(key.limit, key.born);

@@ -38,6 +38,7 @@ use crate::quota::BucketKey;
 use crate::quota::bucket::Bucket;
 use crate::quota::lease::{Account, Share};
 use crate::quota::reservation::{Reservation, ReservationKey};
+use crate::quota::state::Denial;
 use crate::sessions::{SessionEntry, SessionKey, Tombstones};
 
 mod approvals;
@@ -93,6 +94,8 @@ struct SnapshotV2 {
     agents_swept_to: Option<AgentKey>,
     buckets: Vec<(BucketKey, Bucket)>,
     buckets_swept_to: Option<BucketKey>,
+    denials: Vec<(BucketKey, Denial)>,
+    denials_swept_to: Option<BucketKey>,
     requests: requests::RequestsV1,
     /// Deduplication table for commands that place or lift holds on agents.
     orders: requests::RequestsV1,
@@ -121,13 +124,14 @@ struct SnapshotV2 {
 impl SnapshotV2 {
     /// Returns the number of records in each table. If the restored ledger has fewer, the snapshot
     /// contained a duplicate key.
-    fn counts(&self) -> [usize; 11] {
+    fn counts(&self) -> [usize; 12] {
         [
             self.tenants.len(),
             self.limits.len(),
             self.holds.len(),
             self.agents.len(),
             self.buckets.len(),
+            self.denials.len(),
             self.shares.len(),
             self.accounts.len(),
             self.reservations.len(),
@@ -197,6 +201,8 @@ impl Ledger {
             agents_swept_to: self.swept_to,
             buckets: pairs(self.quota.buckets.iter()),
             buckets_swept_to: self.quota.swept_to,
+            denials: pairs(self.quota.denials.iter()),
+            denials_swept_to: self.quota.denials_swept_to,
             requests: requests::record(&self.dedup),
             orders: requests::record(&self.orders),
             shares: pairs(self.quota.leases.shares.iter()),
@@ -244,6 +250,8 @@ impl Ledger {
         }
         ledger.quota.buckets = record.buckets.into_iter().collect();
         ledger.quota.swept_to = record.buckets_swept_to;
+        ledger.quota.denials = record.denials.into_iter().collect();
+        ledger.quota.denials_swept_to = record.denials_swept_to;
         ledger.dedup = requests::read(record.requests)?;
         ledger.orders = requests::read(record.orders)?;
         ledger.quota.leases.shares = record.shares.into_iter().collect();
@@ -293,13 +301,14 @@ impl Ledger {
     }
 
     /// Returns the number of records in each table, in the same order as [`SnapshotV2::counts`].
-    fn counts(&self) -> [usize; 11] {
+    fn counts(&self) -> [usize; 12] {
         [
             self.tenants.len(),
             self.quota.limits.len(),
             self.holds.len(),
             self.agents.len(),
             self.quota.buckets.len(),
+            self.quota.denials.len(),
             self.quota.leases.shares.len(),
             self.quota.leases.accounts.len(),
             self.reservations.len(),

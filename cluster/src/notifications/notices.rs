@@ -17,7 +17,7 @@ use nethical_ledger::correlate::Pattern;
 use nethical_ledger::delivery::{NoticeKind, NoticeV1};
 use nethical_ledger::outcome::ApprovalState;
 use nethical_ledger::outcome::OutcomeV1;
-use nethical_protocol::api::EventType;
+use nethical_protocol::api::{BudgetState, EventType};
 use nethical_protocol::control::KeyPart;
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LimitNumber, NodeId, Slot};
@@ -132,11 +132,10 @@ async fn look(
     };
     counters.retain(|counter| counter.limit == limit);
     let Some((counter, usage)) = usage::totals(&notifications.quota, counters).await.pop() else { return Ok(()) };
-    let cost = record.decided().and_then(|decided| decided.costs.iter().find(|(unit, _)| *unit == fact.unit));
-    let cost = cost.map(|(_, amount)| *amount);
+    let Some(state) = usage.state else { return Ok(()) };
     let group =
         counter.lease.and_then(|lease| lease::parent_of(&notifications.quota, &lease)).unwrap_or(term.log.group);
-    for kind in reached(usage.spent, counter.cap, cost.filter(|_| is_refused && fact.mode.is_enforce())) {
+    for kind in reached(state, usage.spent, counter.cap, is_refused && fact.mode.is_enforce()) {
         let mark = mark_of(kind, counter.key, &[limit.0.into(), changed]);
         // Duplicates of this notice are suppressed until the budget's window resets.
         // `usage.reset_s` is rounded up to whole seconds, so subtract one second. Otherwise, the
@@ -161,22 +160,14 @@ async fn look(
     Ok(())
 }
 
-/// Returns the notices that are due for a counter with `spent` of `cap` units spent. `denied_cost`
-/// is the cost of an action that the limit has denied.
-///
-/// Reserved amounts are not counted as spent. An enforced budget rarely reaches its cap exactly, so
-/// it also counts as exhausted if it is 99% spent and the rest cannot pay for a denied action. Any
-/// other denial causes a warning.
-fn reached(spent: u64, cap: u64, denied_cost: Option<u64>) -> impl Iterator<Item = NoticeKind> {
-    let spent = u128::from(spent);
-    let cap = u128::from(cap);
-    let is_too_little = denied_cost.is_some_and(|cost| spent + u128::from(cost) > cap);
-    let has_ended = spent >= cap || (is_too_little && spent * 100 >= cap * 99);
+/// Returns the notices that are due for a counter with `spent` of `cap` units spent. A denial by a
+/// budget that is not exhausted causes a warning.
+fn reached(state: BudgetState, spent: u64, cap: u64, has_denied: bool) -> impl Iterator<Item = NoticeKind> {
     let all = [
-        (NoticeKind::Limit80, spent * 100 >= cap * 80),
-        (NoticeKind::Limit95, spent * 100 >= cap * 95),
-        (NoticeKind::LimitExhausted, has_ended),
-        (NoticeKind::LimitDenied, denied_cost.is_some() && !has_ended),
+        (NoticeKind::Limit80, state != BudgetState::Ok),
+        (NoticeKind::Limit95, u128::from(spent) * 100 >= u128::from(cap) * 95),
+        (NoticeKind::LimitExhausted, state == BudgetState::Exhausted),
+        (NoticeKind::LimitDenied, has_denied && state != BudgetState::Exhausted),
     ];
     all.into_iter().filter_map(|(kind, is_reached)| is_reached.then_some(kind))
 }
@@ -279,17 +270,15 @@ mod tests {
 
     #[test]
     fn a_denial_is_a_warning_unless_the_budget_is_used_up() {
-        for (spent, denied_cost, expected) in [
-            (0, None, ""),
-            (0, Some(5_000), "limit-denied"),
-            (100, Some(20), "limit-denied"),
-            (850, Some(400), "limit-80 limit-denied"),
-            (995, None, "limit-80 limit-95"),
-            (995, Some(8), "limit-80 limit-95 limit-exhausted"),
-            (1_020, None, "limit-80 limit-95 limit-exhausted"),
+        for (state, spent, has_denied, expected) in [
+            (BudgetState::Ok, 0, false, ""),
+            (BudgetState::Ok, 100, true, "limit-denied"),
+            (BudgetState::Warning, 850, true, "limit-80 limit-denied"),
+            (BudgetState::Warning, 995, false, "limit-80 limit-95"),
+            (BudgetState::Exhausted, 960, true, "limit-80 limit-95 limit-exhausted"),
         ] {
-            let kinds: Vec<&str> = reached(spent, 1_000, denied_cost).map(NoticeKind::as_str).collect();
-            assert_eq!(kinds.join(" "), expected, "{spent} spent, {denied_cost:?} denied");
+            let kinds: Vec<&str> = reached(state, spent, 1_000, has_denied).map(NoticeKind::as_str).collect();
+            assert_eq!(kinds.join(" "), expected, "{spent} spent");
         }
     }
 }

@@ -19,6 +19,7 @@ use nethical_audit_store::body::BodyV1;
 use nethical_ledger::command::ActorKeys;
 use nethical_ledger::quota::Subject;
 use nethical_ledger::quota::bucket::Meter;
+use nethical_ledger::quota::state::budget_state;
 use nethical_ledger::quota::whole::LimitUsageV1;
 use nethical_protocol::action::Action;
 use nethical_protocol::api::{LimitUsage, UsageQuery};
@@ -29,7 +30,7 @@ use nethical_protocol::ids::{GroupId, KeyedId, NodeId, Slot};
 use crate::audit::reader::{open_body, query};
 use crate::quota::Quota;
 use crate::quota::messages::{CountersRequestV1, CountersResponseV1};
-use crate::quota::usage::{DECISION, RPC_TIMEOUT, named_limit, totals};
+use crate::quota::usage::{DECISION, RPC_TIMEOUT, is_budget, named_limit, totals};
 use crate::replicas::leaders::{call_leaders, confirmed_local_leader};
 use crate::rules::view::Tenant;
 
@@ -124,6 +125,7 @@ fn unused(spec: &LimitSpec) -> LimitUsage {
     let remaining = Meter::of(&spec.kind).cap().saturating_sub(spec.reserve);
     LimitUsage {
         limit: spec.clone(),
+        state: is_budget(spec).then(|| budget_state(0, remaining, 0)),
         used,
         spent,
         reserved,

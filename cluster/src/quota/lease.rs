@@ -330,6 +330,7 @@ struct LeaseResponse {
     wait_ns: u64,
     others: Vec<u32>,
     used: u64,
+    headroom: u64,
 }
 
 impl LeaseResponse {
@@ -372,6 +373,7 @@ impl LeaseResponse {
             pinned_ns: request.pinned_ns,
             used,
             told: request.counters.spent,
+            headroom: self.headroom,
         }
     }
 }
@@ -386,7 +388,8 @@ async fn granted_in(
     let (entry, at) = proposed.map_err(|problem| problem.detail)?;
     match entry.results[at].outcome.clone() {
         OutcomeV1::LeaseGranted { life_ns, granted, freed, wait_ns, others, used } => {
-            Ok(LeaseResponse { life_ns, granted, freed, wait_ns, others, used })
+            let headroom = replica.machine.lock().ledger.lease_headroom(&request.lease);
+            Ok(LeaseResponse { life_ns, granted, freed, wait_ns, others, used, headroom })
         }
         _ => Err(
             "the partition that manages the shared limit is not ready: it has not yet received the limit, or has not \

@@ -21,10 +21,11 @@ use nethical_env::timeout;
 use nethical_ledger::command::{ActorKeys, CountersV1, LeaseKey};
 use nethical_ledger::quota::Subject;
 use nethical_ledger::quota::lease::Share;
+use nethical_ledger::quota::state::budget_state;
 use nethical_ledger::quota::whole::{LimitUsageV1, TotalUsageV1};
 use nethical_protocol::action::Action;
 use nethical_protocol::api::{LimitUsage, UsageQuery};
-use nethical_protocol::control::{KeyPart, LimitSpec};
+use nethical_protocol::control::{KeyPart, LimitKind, LimitSpec};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{DecisionId, GroupId, LimitNumber, LogId, NodeId};
 use nethical_protocol::limits::MESSAGE_PAGE_BYTES_MAX;
@@ -97,15 +98,21 @@ pub async fn totals(quota: &Arc<Quota>, counters: Vec<LimitUsageV1>) -> Vec<(Lim
 /// For each lease, the total usage and the part of it that reservations have set aside.
 type LeaseTotals = BTreeMap<LeaseKey, (TotalUsageV1, u64)>;
 
+pub(super) fn is_budget(spec: &LimitSpec) -> bool {
+    !matches!(spec.kind, LimitKind::Rate { .. } | LimitKind::Concurrency { .. })
+}
+
 fn usage_of(known: &LimitUsageV1, spec: &LimitSpec, wholes: &LeaseTotals, silent: &[u32]) -> LimitUsage {
     let whole = known.lease.and_then(|lease| wholes.get(&lease));
-    let LimitUsageV1 { cap, used, reserved, reset_ns, .. } = *known;
-    let (TotalUsageV1 { used, unknown, reset_ns }, reserved) =
-        whole.copied().unwrap_or((TotalUsageV1 { used, unknown: 0, reset_ns }, reserved));
+    let LimitUsageV1 { cap, used, reserved, headroom, reset_ns, .. } = *known;
+    let (TotalUsageV1 { used, unknown, headroom, reset_ns }, reserved) =
+        whole.copied().unwrap_or((TotalUsageV1 { used, unknown: 0, headroom, reset_ns }, reserved));
+    let spent = used.saturating_sub(reserved);
     LimitUsage {
         limit: spec.clone(),
+        state: is_budget(spec).then(|| budget_state(spent, cap, headroom)),
         used,
-        spent: used.saturating_sub(reserved),
+        spent,
         reserved: reserved.min(used),
         more: false,
         remaining: cap.saturating_sub(used).saturating_sub(unknown),

@@ -352,10 +352,11 @@ fn print_usage(usage: &[LimitUsage], format: Format) -> anyhow::Result<()> {
                 RESET_NEVER_S => "never".to_owned(),
                 0 => "-".to_owned(),
                 reset_s => time::length(reset_s),
-            }
+            },
+            entry.state.map_or("-", |state| state.as_str())
         ]
     });
-    let header = ["LIMIT", "UNIT", "AMOUNT", "SPENT", "RESERVED", "LEFT", "RESETS IN"];
+    let header = ["LIMIT", "UNIT", "AMOUNT", "SPENT", "RESERVED", "LEFT", "RESETS IN", "STATE"];
     format.list(&usage, &header, rows, "no limits apply to this tenant")?;
     if usage.iter().any(|entry| entry.key.get(KeyPart::User.as_str()).is_some_and(String::is_empty)) {
         remark(

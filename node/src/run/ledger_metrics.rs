@@ -17,6 +17,8 @@ use nethical_cluster::decide::replica::PartitionReplica;
 use nethical_cluster::stats::Stats;
 use nethical_ledger::ledger::Ledger;
 use nethical_ledger::outcome::ApprovalState;
+use nethical_ledger::quota::state::budget_state;
+use nethical_protocol::api::BudgetState;
 use nethical_protocol::control::LimitKind;
 
 use crate::telemetry::metrics::{APPROVALS_OLDEST_SECONDS, APPROVALS_WAITING, BUDGETS, HOLDS, QUARANTINED_AGENTS};
@@ -74,9 +76,7 @@ async fn count_approvals_and_holds(stats: &Stats, led: &[Arc<PartitionReplica>])
     gauge!(HOLDS).set(stats.rules.view().holds(now_ns).count() as f64);
 }
 
-/// Counts the budget counters that are at least 80% spent, and reports those that are at least 99%
-/// spent as exhausted. The threshold is below 100% because spending rarely reaches a monetary cap
-/// exactly: the call that would exceed the cap is blocked.
+/// Counts the budget counters that are in the state `warning` or `exhausted`.
 async fn count_budgets(stats: &Stats, led: &[Arc<PartitionReplica>]) {
     let view = stats.rules.view();
     let budgets: BTreeSet<_> = view
@@ -86,21 +86,20 @@ async fn count_budgets(stats: &Stats, led: &[Arc<PartitionReplica>]) {
         .map(|(number, _)| number)
         .collect();
 
-    let mut percents = BTreeMap::new();
+    let mut states = BTreeMap::new();
     let scanned = if budgets.is_empty() { &[] } else { led };
     for replica in scanned {
         let now_ns = stats.env.clock.wall_ns();
         for counter in read(replica, |ledger| ledger.counters(|key| budgets.contains(&key.limit), now_ns)).await {
-            let percent =
-                u128::from(counter.used.saturating_sub(counter.reserved)) * 100 / u128::from(counter.cap.max(1));
-            if percent >= 80 {
-                let known = percents.entry((counter.limit, counter.key)).or_insert(percent);
-                *known = percent.max(*known);
+            let state = budget_state(counter.used.saturating_sub(counter.reserved), counter.cap, counter.headroom);
+            if state != BudgetState::Ok {
+                let known = states.entry((counter.limit, counter.key)).or_insert(state);
+                *known = state.max(*known);
             }
         }
     }
 
-    let exhausted = percents.values().filter(|percent| **percent >= 99).count();
-    gauge!(BUDGETS, "state" => "warning").set((percents.len() - exhausted) as f64);
+    let exhausted = states.values().filter(|state| **state == BudgetState::Exhausted).count();
+    gauge!(BUDGETS, "state" => "warning").set((states.len() - exhausted) as f64);
     gauge!(BUDGETS, "state" => "exhausted").set(exhausted as f64);
 }

@@ -202,8 +202,7 @@ declare_metrics! {
     Gauge HOLDS = "nethical_holds", "Active holds that cover more than one agent, across the whole cluster", zero();
     Gauge QUARANTINED_AGENTS = "nethical_quarantined_agents", "Quarantined agents in partitions led by this node", zero();
     Gauge BUDGETS = "nethical_budget_counters",
-        "Budget counters in partitions led by this node, by state: warning (at least 80% spent) or exhausted (at least \
-         99%)",
+        "Budget counters in partitions led by this node, by state: warning (at least 80% spent) or exhausted",
         zero("state" => ["warning", "exhausted"]);
     Gauge QUEUE_DEPTH = "nethical_queue_depth",
         "Items per queue: actions waiting at leaders, commands not yet proposed, and records not yet in segments",

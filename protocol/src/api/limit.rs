@@ -88,11 +88,27 @@ pub struct UsageQuery {
     pub top: Option<usize>,
 }
 
+word_enum! {
+    /// The state of one counter of a budget.
+    pub enum BudgetState {
+        /// Less than 80% is spent.
+        Ok = "ok",
+        /// At least 80% is spent.
+        Warning = "warning",
+        /// Everything is spent, or at least 95% is spent and the rest cannot pay for a call that
+        /// the budget has denied.
+        Exhausted = "exhausted",
+    }
+}
+
 /// Usage of one counter of a limit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LimitUsage {
     /// The definition of the limit.
     pub limit: LimitSpec,
+    /// The budget's state. It is absent for rate and concurrency limits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<BudgetState>,
     /// Units charged to this counter by all agents that share it. The number covers the current
     /// window or, for a rate limit, the part of the burst that is in use. It can exceed the limit's
     /// cap.

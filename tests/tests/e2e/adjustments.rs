@@ -134,6 +134,30 @@ fn a_backdated_adjustment_changes_only_its_own_month() {
 }
 
 #[test]
+fn a_denial_exhausts_a_shared_budget_on_all_partitions_until_a_credit() {
+    let cluster = &shared::cluster();
+    ok(cluster, "tenant put brink");
+    ok(cluster, "limit set brink all --budget 100 --unit usd --window 3650d --key tenant");
+    let state = || ok(cluster, "limit usage brink")[0]["state"].clone();
+    assert_eq!(call_in(cluster, "brink", "ada", 99, &json!({}))["verdict"], "allow");
+    assert_eq!(state(), "warning");
+    assert_eq!(call_in(cluster, "brink", "ada", 2, &json!({}))["verdict"], "block");
+    assert_eq!(state(), "exhausted");
+
+    for agent in AGENTS {
+        let gated = json!({
+            "tenant": "brink", "agent_id": agent, "kind": "tool_call", "name": "search",
+            "context": { "budget_model": "oracle" },
+        });
+        let (_, denied) = cluster.post(1, "/v1/decisions", gated.to_string().as_bytes()).expect("an answer");
+        assert_eq!(denied["reasons"][0]["code"], "quota-exceeded", "{denied}");
+    }
+
+    ok(cluster, "limit adjust brink --agent ada --usd -1 --reason refund");
+    assert_eq!(state(), "warning");
+}
+
+#[test]
 fn a_tenant_administrator_cannot_adjust_a_budget_that_the_cluster_set() {
     let cluster = &shared::cluster();
     ok(cluster, "tenant put lodgers");

@@ -93,6 +93,7 @@ impl Ledger {
         if let Some(offender) = profiles.offender {
             self.offenders.put(decide.requester(), offender);
         }
+        self.quota.track_denials(&judgement, goes_ahead);
         let ahead = match goes_ahead {
             true => self.quota.prefetches_for(&judgement, decide.is_critical),
             false => Vec::new(),

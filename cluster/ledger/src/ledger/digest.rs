@@ -34,6 +34,7 @@ impl Ledger {
             section(self.holds.iter(), |out, fact| out.put(fact)),
             table(self.agents.iter()),
             table(quota.buckets.iter()),
+            table(quota.denials.iter()),
             section(self.dedup.tenants.iter(), Encoder::memory),
             section(self.orders.tenants.iter(), Encoder::memory),
             table(quota.leases.shares.iter()),
@@ -62,6 +63,7 @@ fn head(ledger: &Ledger) -> [u8; 32] {
     let mut out = Encoder::default();
     out.put(&(ledger.group, ledger.now_ns, ledger.next_leaf, ledger.control_rev, ledger.patterns_rev, ledger.policy));
     out.put(&ledger.subjects.ring).put(&(ledger.quota.leases.forgotten_ns, ledger.swept_to, ledger.quota.swept_to));
+    out.put(&ledger.quota.denials_swept_to);
     for dedup in [&ledger.dedup, &ledger.orders] {
         out.put(&(dedup.bounds.entries_max as u64, dedup.bounds.window_ms, dedup.low_water_ms));
     }

@@ -192,6 +192,9 @@ impl Ledger {
                 // The counter of a shared limit does not move, because this partition continues to
                 // grant the leases for it.
                 let is_shared = self.quota.limits.version(key.limit, key.born).is_some_and(|limit| limit.is_leased);
+                if !is_shared && let Some(denial) = self.quota.denials.remove(&key) {
+                    part.quota.denials.insert(key, denial);
+                }
                 let quota = if is_shared { &mut self.quota } else { &mut part.quota };
                 quota.buckets.insert(key, bucket);
             }
@@ -230,6 +233,9 @@ impl Ledger {
         }
         for (key, bucket) in part.quota.buckets.iter() {
             self.quota.buckets.insert(*key, bucket.clone());
+        }
+        for (key, denial) in part.quota.denials.iter() {
+            self.quota.denials.insert(*key, *denial);
         }
         self.releases.extend(part.releases);
         if !probe::planted("handoff-omits-request-ids") {

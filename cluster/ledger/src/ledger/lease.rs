@@ -145,6 +145,7 @@ impl Ledger {
         let Some(Granted { life_ns, granted, freed, wait_ns, used }) = granted else { return OutcomeV1::NoEffect };
         let known = if life_ns.0 == demand.counters.born_ns { demand.counters.granted } else { 0 };
         sometimes!(demand.is_renewal && granted > known, "a lease was renewed in advance");
+        self.quota.track_demand(meter, demand, granted > known, self.now_ns);
         let is_in_vain = demand.is_renewal && demand.want > 0 && granted <= known;
         let wait_ns = if is_in_vain { RENEWAL_PAUSE_NS } else { wait_ns };
         let held = self.quota.leases.held(&demand.lease, meter.is_flow());
@@ -153,6 +154,11 @@ impl Ledger {
         others.sort_unstable();
         others.dedup();
         OutcomeV1::LeaseGranted { life_ns, granted, freed, wait_ns, others, used }
+    }
+
+    /// Returns the value of [`LeaseGrantV1::headroom`] for a lease that this partition grants.
+    pub fn lease_headroom(&self, lease: &LeaseKey) -> u64 {
+        self.quota.lease_headroom(lease, self.now_ns)
     }
 
     /// Records a grant, whose units can be spent from now on. This runs in the child partition.

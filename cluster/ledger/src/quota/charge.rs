@@ -22,7 +22,7 @@ use crate::command::{BudgetGateV1, ChargeV1};
 use crate::outcome::{ChargedLimitV1, QuotaV1};
 
 impl Limit {
-    fn is_budget(&self) -> bool {
+    pub(super) fn is_budget(&self) -> bool {
         !matches!(self.fact.kind, LimitKind::Rate { .. } | LimitKind::Concurrency { .. })
     }
 
@@ -126,7 +126,7 @@ impl Quota {
     }
 
     /// Extends the check of an action by the enforced money and token budgets that cover its
-    /// agent's model calls. Each must have at least one unit left, but that unit is not charged.
+    /// agent's model calls. Each must have its headroom left (see [`super::state`]), which is not charged.
     pub(crate) fn check_gate(&self, check: &mut QuotaCheck, subject: &Subject<'_>, gate: &BudgetGateV1) {
         let call = Subject { tool: gate.model, also: &gate.also, ..*subject };
         for limit in self.limits.of(subject.actor.tenant) {
@@ -137,7 +137,9 @@ impl Quota {
             if !is_gated || !call.is_subject_to(limit) || is_checked() {
                 continue;
             }
-            let item = self.check_limit_capacity(limit, call.counter(limit), call.claim(1), check.now_ns);
+            let key = call.counter(limit);
+            let claim = call.claim(self.headroom(limit, key, check.now_ns));
+            let item = self.check_limit_capacity(limit, key, claim, check.now_ns);
             // A reservation of zero must remain, so that its settlement is charged to the budget.
             check.items.retain(|item| item.key.limit != number || item.is_held);
             check.items.push(LimitCheck { is_gate: true, ..item });

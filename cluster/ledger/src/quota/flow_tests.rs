@@ -111,6 +111,7 @@ impl World {
             pinned_ns: ask.pinned_ns,
             used: 0,
             told: 0,
+            headroom: 0,
         };
         self.takes.push((ask.child as usize, take));
     }

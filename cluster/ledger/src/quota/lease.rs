@@ -134,6 +134,8 @@ pub struct Share {
     pub tight_critical_until_ns: u64,
     /// The parent's latest report of the limit's total usage.
     pub word: ParentUsage,
+    /// The latest [`LeaseGrantV1::headroom`].
+    pub headroom: u64,
     /// The child's recent usage, carried over from earlier windows and lease lifetimes.
     pub recent: RecentUse,
     /// Log time until which renewals are paused. After the pause, a renewal requests more units
@@ -334,6 +336,7 @@ impl Leases {
         let recent = self.recent_use(&take.lease);
         let share = self.shares.get_or_insert(take.lease, Share::default());
         share.recent = recent;
+        share.headroom = take.headroom;
         let word = ParentUsage::of(take.used, take.told, share.counters.spent, now_ns);
         // Units that were overdrawn in the lease's previous lifetime carry over to the new
         // lifetime, because the parent does not know about them yet.

@@ -34,6 +34,7 @@ fn take(granted: u64) -> LeaseGrantV1 {
         pinned_ns: 0,
         used: 0,
         told: 0,
+        headroom: 0,
     }
 }
 

@@ -24,7 +24,7 @@ fn take(life_ns: (u64, u64), granted: u64, wait_ns: u64, is_critical: bool) -> L
     let pinned_ns = 0;
     let used = 0;
     let told = 0;
-    LeaseGrantV1 { lease, life_ns, granted, refused, wait_ns, is_critical, pinned, pinned_ns, used, told }
+    LeaseGrantV1 { lease, life_ns, granted, refused, wait_ns, is_critical, pinned, pinned_ns, used, told, headroom: 0 }
 }
 
 fn claim(cost: u64, is_critical: bool) -> Claim {

@@ -76,7 +76,9 @@ impl Quota {
     pub fn record_use(&mut self, judgement: &QuotaCheck) {
         for item in judgement.items.iter().filter(|item| item.cost > 0 && item.fit != CapacityCheck::Never) {
             let Some(lease) = item.lease.filter(|lease| !self.leases.has_no_share(lease)) else { continue };
-            let recent = self.leases.recent_use(&lease).with(item.cost, judgement.now_ns);
+            // A gate's headroom is not spent, so it must not enlarge future leases.
+            let cost = if item.is_gate { 1 } else { item.cost };
+            let recent = self.leases.recent_use(&lease).with(cost, judgement.now_ns);
             self.leases.shares.get_or_insert(lease, Share::default()).recent = recent;
         }
     }

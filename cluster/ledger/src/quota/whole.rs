@@ -38,6 +38,8 @@ pub struct LimitUsageV1 {
     pub used: u64,
     /// The part of `used` that is set aside by live reservations in this partition.
     pub reserved: u64,
+    /// The units that must be left for a budget not to be exhausted. See [`super::state`].
+    pub headroom: u64,
     /// Nanoseconds until the full amount is available again, or [`u64::MAX`] if the limit never
     /// resets.
     pub reset_ns: u64,
@@ -53,6 +55,8 @@ pub struct TotalUsageV1 {
     pub used: u64,
     /// Units leased to partitions that did not report. It is unknown whether they were spent.
     pub unknown: u64,
+    /// The units that must be left for a budget not to be exhausted. See [`super::state`].
+    pub headroom: u64,
     /// Nanoseconds until the full amount is available again, or [`u64::MAX`] if the limit never
     /// resets.
     pub reset_ns: u64,
@@ -135,7 +139,13 @@ impl Quota {
         let is_silent = |child: u32| reported.iter().all(|(by, _)| *by != child);
         let silent = scratch.leases.held(lease, meter.is_flow()).filter(|(child, _)| is_silent(*child));
         let unknown = silent.fold(0u64, |sum, (_, account)| sum.saturating_add(account.idle()));
-        Some(TotalUsageV1 { used: meter.units(used), unknown, reset_ns: meter.time_until_unused_ns(used, now_ns) })
+        let headroom = self.lease_headroom(lease, now_ns);
+        Some(TotalUsageV1 {
+            used: meter.units(used),
+            unknown,
+            headroom,
+            reset_ns: meter.time_until_unused_ns(used, now_ns),
+        })
     }
 
     /// Records a child's report. If the parent has no account for the child's lease, returns the
@@ -198,8 +208,9 @@ impl Quota {
             None => meter.reset_ns(self.buckets.get(&key), now_ns),
         };
         let cap = limit.open_to(is_critical, now_ns).cap();
+        let headroom = self.headroom(limit, key, now_ns);
         let BucketKey { limit, key, agent, .. } = key;
-        LimitUsageV1 { limit, key, agent, cap, used: meter.units(used), reserved: 0, reset_ns, lease }
+        LimitUsageV1 { limit, key, agent, cap, used: meter.units(used), reserved: 0, headroom, reset_ns, lease }
     }
 }
 

@@ -160,6 +160,7 @@ impl Cluster {
                     pinned_ns,
                     used,
                     told,
+                    headroom: 0,
                 };
                 (take, freed, others)
             }

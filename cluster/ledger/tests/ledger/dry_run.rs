@@ -29,7 +29,19 @@ pub fn fetch(bench: &mut Bench, ask: LeaseDemandV1) {
     };
     let refused = granted == counters.granted;
     let told = counters.spent;
-    let take = LeaseGrantV1 { lease, life_ns, granted, refused, wait_ns, is_critical, pinned, pinned_ns, used, told };
+    let take = LeaseGrantV1 {
+        lease,
+        life_ns,
+        granted,
+        refused,
+        wait_ns,
+        is_critical,
+        pinned,
+        pinned_ns,
+        used,
+        told,
+        headroom: 0,
+    };
     bench.apply(HeaderV1::LeaseTake(take));
 }
 

@@ -5,6 +5,7 @@ mod ahead;
 mod approve;
 mod automatic;
 mod bench;
+mod budget_state;
 mod destinations;
 mod dry_run;
 mod facts;

@@ -180,6 +180,7 @@ impl Script {
                     pinned_ns,
                     used,
                     told,
+                    headroom: 0,
                 })
             }
             _ => HeaderV1::LeaseReturn(lease),
