@@ -37,6 +37,8 @@ pub const KINDS: [&str; 11] = [
     "notice",
     "charge",
 ];
+/// The kind byte of a charge.
+pub const CHARGE: u8 = 11;
 /// Maximum number of rules in a leaf.
 pub const RULES_MAX: usize = REASONS_MAX;
 /// Maximum number of detector findings in a leaf.
@@ -234,7 +236,7 @@ impl LeafEvent {
             Self::DenialsRepeated(_) => 8,
             Self::SubjectsErased(_) => 9,
             Self::Notice(_) => 10,
-            Self::Charge(_) => 11,
+            Self::Charge(_) => CHARGE,
         }
     }
 

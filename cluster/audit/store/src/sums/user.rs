@@ -8,6 +8,7 @@ use std::io;
 
 use nethical_audit::filter::Filter;
 use nethical_audit::leaf::LeafV1;
+use nethical_audit::leaf::codec::CHARGE;
 use nethical_env::BlockingPool;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{SEARCH_BYTES_MAX, SEARCH_PAGE_MAX};
@@ -40,24 +41,40 @@ impl AuditStore {
             to_ns: Some(query.hours.1.saturating_mul(HOUR_NS)),
             ..Filter::default()
         };
-        let mut search =
-            Search { filter, order: Order::Ascending, from: None, limit: SEARCH_PAGE_MAX, bytes_max: SEARCH_BYTES_MAX };
+        // An adjustment that was recorded after the period can take effect within it.
+        let later_charges = Filter {
+            from_ns: filter.to_ns,
+            to_ns: None,
+            effective_before_ns: filter.to_ns,
+            kind: Some(CHARGE),
+            ..filter
+        };
+
         let mut tables = BTreeMap::<u64, Table>::new();
         let mut records = 0;
-        loop {
-            let page = self.search(cache, &search).await?;
-            records += page.hits.len();
-            if records > RECORDS_MAX {
-                return Ok(None);
+        for filter in [filter, later_charges] {
+            let mut search = Search {
+                filter,
+                order: Order::Ascending,
+                from: None,
+                limit: SEARCH_PAGE_MAX,
+                bytes_max: SEARCH_BYTES_MAX,
+            };
+            loop {
+                let page = self.search(cache, &search).await?;
+                records += page.hits.len();
+                if records > RECORDS_MAX {
+                    return Ok(None);
+                }
+                for hit in &page.hits {
+                    let leaf = LeafV1::decode(&hit.leaf).map_err(io::Error::other)?;
+                    self.add_to_sums(tables.entry(leaf.now_ns / HOUR_NS).or_default(), &leaf).await?;
+                }
+                if page.is_end {
+                    break;
+                }
+                search.from = Some(page.reached);
             }
-            for hit in &page.hits {
-                let leaf = LeafV1::decode(&hit.leaf).map_err(io::Error::other)?;
-                self.add_to_sums(tables.entry(leaf.now_ns / HOUR_NS).or_default(), &leaf).await?;
-            }
-            if page.is_end {
-                break;
-            }
-            search.from = Some(page.reached);
         }
 
         compute(pool, move || {
