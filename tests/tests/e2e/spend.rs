@@ -71,14 +71,19 @@ fn the_csv_has_one_row_per_model_call_and_adds_up_to_the_statistics() {
     let unpriced = stats["rows"].as_array().expect("rows").iter().filter(|row| row["unpriced_tokens"] == 1_250);
     assert_eq!(unpriced.map(|row| &row["model"]).collect::<Vec<_>>(), [&json!("home-made")], "{stats}");
 
-    let csv = cluster.get(1, "/v1/audit/entries.csv?tenant=ledgers&order=asc").expect("an export");
+    let of_user = cluster.get(1, "/v1/stats?tenant=ledgers&user=u-7").expect("statistics");
+    assert_eq!(of_user["total"], stats["total"]);
+    let estimated = cluster.get(1, "/v1/audit/entries?tenant=ledgers&estimated=true").expect("entries");
+    assert_eq!(estimated["entries"].as_array().map(Vec::len), Some(1), "{estimated}");
+
+    let csv = cluster.get(1, "/v1/audit/entries.csv?tenant=ledgers&user=u-7&order=asc").expect("an export");
     let rows: Vec<&str> = csv.as_str().expect("text").lines().skip(1).collect();
     let endings = [
-        r#",0.004,1250,1,1000,250,"u-7","false""#,
-        r#",0.004,1250,1,1000,250,"u-7","true""#,
-        r#",0,1250,1,1000,250,"u-7","false""#,
-        r#",0.5,0,0,0,0,"u-7","false""#,
-        r#",-0.2,0,0,0,0,"u-7","false""#,
+        r#",0.004,1250,1,1000,250,"u-7","false","""#,
+        r#",0.004,1250,1,1000,250,"u-7","true","""#,
+        r#",0,1250,1,1000,250,"u-7","false","""#,
+        r#",0.5,0,0,0,0,"u-7","false","""#,
+        r#",-0.2,0,0,0,0,"u-7","false","""#,
     ];
     assert_eq!(rows.len(), endings.len(), "{csv}");
     for (row, ending) in rows.iter().zip(endings) {

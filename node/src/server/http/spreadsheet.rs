@@ -25,7 +25,7 @@ endpoints! {
     ///
     /// A model call is one row, with its tokens and cost, and appears once it has been charged. The
     /// column `usd` adds up to the spending in `GET /v1/stats` between the same `from` and `to`. A
-    /// filter other than by tenant, agent, home, partition or time selects single entries instead,
+    /// filter other than by tenant, agent, user, home, partition or time selects single entries instead,
     /// so the cost of a call may then be missing. Without such a filter, `from` and `to` select
     /// adjustments by their effective time, and those that were recorded after `to` come last.
     ///
@@ -117,5 +117,9 @@ fn is_backdated_before(entry: &EntryView, start_ns: u64) -> bool {
 /// Returns `true` if the query's filters treat a decision and its settlement alike.
 fn selects_whole_calls(query: &EntryQuery) -> bool {
     let texts = [&query.kind, &query.verdict, &query.session, &query.tool, &query.rule, &query.text];
-    texts.iter().all(|text| text.is_none()) && query.risk_min.is_none() && query.risk_max.is_none()
+    texts.iter().all(|text| text.is_none())
+        && query.risk_min.is_none()
+        && query.risk_max.is_none()
+        && !query.observed
+        && !query.estimated
 }
