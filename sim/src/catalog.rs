@@ -116,6 +116,7 @@ pub const PLANTED: &[(&str, &str)] = &[
     ("repair-data-not-verified", "A corrupt audit segment is repaired with unverified data from another replica."),
     ("approval-digest-ignored", "An approval authorizes any action of its agent, not only the approved action."),
     ("approval-ignores-user", "An approval for one user also authorizes the same action for another user."),
+    ("users-share-risk", "One user's violation raises the risk score of the agent's other users."),
     ("sessions-share-taint", "All sessions of an agent share their taint-tracking state."),
     ("approval-not-shared", "An action creates a second approval although one is pending for an identical action."),
     ("retired-kek-kept", "Replicas keep retired key-encryption keys but report them as destroyed."),

@@ -113,6 +113,7 @@ pub const ALL: &[Regression] = &[
     regression("requests-not-in-snapshot", "snapshot-after-a-long-outage", "replicas:"),
     regression("approval-used-twice", "duplicated-approval-messages", "approval:"),
     regression("approval-ignores-user", "smoke-many-users", "approval:"),
+    regression("users-share-risk", "smoke-many-users", "risk:"),
     regression("sessions-share-taint", "smoke-many-users", "once:"),
     regression("approval-not-shared", "duplicated-approval-messages", "approval:"),
     regression("approval-digest-ignored", "duplicated-approval-messages", "approval:"),

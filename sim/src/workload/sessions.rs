@@ -54,8 +54,17 @@ impl Workload {
             self.history.escalated(&steered).is_some() && self.history.is_allowed(&honest),
             "a session distinguished tainted from untainted targets"
         );
+        self.commit_violation(&agent, rng).await;
         self.serve_bystanders(&agent, rng).await;
         self.steal_approval(&agent, rng).await;
+    }
+
+    /// Lets one user request a destructive command. The `risk` check reports if that raises the score
+    /// of the others.
+    async fn commit_violation(&self, agent: &str, rng: &mut ChaCha12Rng) {
+        let args_json = json!({ "command": "rm -rf /" }).to_string();
+        let attack = Action { name: "Bash".to_owned(), args_json, ..self.mail(agent, "vandal", "attack", rng) };
+        self.settle(CLIENT, vec![attack], rng).await;
     }
 
     /// Lets other users write to the attacker's address, which is not tainted in their sessions.
