@@ -121,10 +121,14 @@ async fn lift(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result<
         if let HoldScope::Agent { tenant, agent } = &spec.scope {
             return on_agent(&holds, tenant, agent, &spec, true).await;
         }
-        let released = offenders::release(&holds, &caller.credential, &spec.scope).await?;
-        let (ack, warning) = match (listing::lift_all(&holds, &caller.credential, &spec).await, released) {
-            (Err(problem), Some(ack)) if problem.code == Code::NotHeld => (ack, None),
-            (lifted, _) => lifted?,
+        let lifted = listing::lift_all(&holds, &caller.credential, &spec).await;
+        let released = match &lifted {
+            Err(problem) if problem.code != Code::NotHeld => None,
+            _ => offenders::release(&holds, &caller.credential, &spec.scope).await?,
+        };
+        let (ack, warning) = match released {
+            Some(ack) => (ack, lifted.ok().and_then(|(_, warning)| warning)),
+            None => lifted?,
         };
         await_revision(&holds.control, ack.revision).await;
         Ok(HoldView {

@@ -386,7 +386,7 @@ pub const AGENTS_PER_GROUP_MAX: usize = 131_072;
 /// evicted. A tenant that exceeds its fair share of this maximum cannot add new agents.
 pub const AGENTS_STOPPED_MAX: usize = 2 * AGENTS_PER_GROUP_MAX;
 /// Maximum number of users and sessions with a risk profile of their own in a partition. Each takes
-/// about 250 bytes. Beyond a tenant's fair share, violations count against the agent.
+/// about 250 bytes. Beyond a tenant's fair share, an action that needs a new entry is blocked.
 pub const OFFENDERS_PER_GROUP_MAX: usize = 262_144;
 /// Depth of the binary tree of secret *seeds* that is used to derive encryption keys. Each data
 /// subject (an agent or person) has its own key.

@@ -4,11 +4,14 @@
 //! an agent restricted or quarantined for all others. A user or session is stored from its first
 //! violation or automatic hold, and is then called an *offender*.
 //!
-//! A violation counts against the agent instead if:
-//! - the action has neither a user nor a session;
-//! - the caller is the agent itself, which could escape its history by choosing a new session id; or
-//! - the table is full. Evicting an offender would make its next verdict more permissive.
+//! A violation counts against the agent instead if the action has neither a user nor a session, or if
+//! the caller is the agent itself, which could escape its history by choosing a new session id.
+//!
+//! A full table evicts nobody, because that would make a verdict more permissive. It blocks the
+//! action that needs a new entry. Counting that action against the agent would let an anonymous
+//! attacker stop all users, and an attacker with that many ids has no history to lose anyway.
 
+use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{GroupId, KeyedId};
 use nethical_protocol::limits::{OFFENDERS_PER_GROUP_MAX, SESSION_IDLE_S};
 use nethical_protocol::probe;
@@ -16,7 +19,8 @@ use nethical_protocol::probe;
 use crate::agent::quarantine::RuleCounters;
 use crate::agent::risk::{Assessment, RiskProfile};
 use crate::agent::{AgentHold, AgentKey};
-use crate::command::Requester;
+use crate::command::{DecideV1, Requester};
+use crate::hold::verdict_of;
 use crate::share::{FairMap, TenantOwned};
 
 const RETENTION_NS: u64 = SESSION_IDLE_S * 1_000_000_000;
@@ -82,19 +86,31 @@ impl OffenderTable {
         if requester.id.is_none() || is_self_reported || probe::planted("users-share-risk") {
             return None;
         }
-        let Some(mut offender) = self.entries.get(requester).copied() else {
-            let has_room = self.entries.tenants().admits(requester.agent.tenant, OFFENDERS_PER_GROUP_MAX);
-            return has_room.then(Offender::default);
-        };
+        let mut offender = self.entries.get(requester).copied().unwrap_or_default();
         if offender.hold != offender.hold_at(now_ns) {
             offender.set_hold(None);
         }
         Some(offender)
     }
 
-    /// Stores a requester's state, unless it has neither a violation nor a hold.
+    /// Returns `true` if the requester is stored, or its tenant has room for it.
+    pub fn has_room(&self, requester: &Requester) -> bool {
+        self.entries.contains_key(requester)
+            || self.entries.tenants().admits(requester.agent.tenant, OFFENDERS_PER_GROUP_MAX)
+    }
+
+    /// Returns the strictest verdict of the automatic holds on an action's user and on its session. A
+    /// session stays held if a user logs in to it.
+    pub fn hold_verdict(&self, decide: &DecideV1, now_ns: u64) -> Verdict {
+        let offenders =
+            [decide.named_user, decide.session].map(|id| self.entries.get(&Requester { agent: decide.actor, id }));
+        let holds = offenders.into_iter().filter_map(|offender| offender?.hold_at(now_ns));
+        holds.map(|hold| verdict_of(hold.effect)).max().unwrap_or(Verdict::Allow)
+    }
+
+    /// Stores a requester's state if it has a violation or a hold, and there is room.
     pub fn put(&mut self, requester: Requester, offender: Offender) {
-        if offender.risk.violations > 0 || offender.hold.is_some() {
+        if (offender.risk.violations > 0 || offender.hold.is_some()) && self.has_room(&requester) {
             self.entries.insert(requester, offender);
         }
     }

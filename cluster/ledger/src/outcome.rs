@@ -273,6 +273,8 @@ pub enum ReasonV1 {
     OffenderHoldPlaced(Option<RuleNumber>),
     /// The action's user or session was already under an automatic hold.
     OffenderHold,
+    /// There is no room to store the violation or hold of the action's user or session.
+    OffendersFull,
 }
 
 /// An approval that was answered or has expired.

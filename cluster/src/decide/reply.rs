@@ -394,6 +394,11 @@ fn reason_text(view: &ControlView, recorded: &DecisionLeaf, kind: u8, number: u6
             let detail = "this user or session was quarantined automatically; an operator can lift the hold";
             ("automatic-hold", detail.to_owned())
         }
+        reason::OFFENDERS_FULL => {
+            let detail = "too many users and sessions have violations, so this one gets no risk history or \
+                automatic hold; lift old holds, and name the user instead of only a session";
+            ("offenders-full", detail.to_owned())
+        }
         reason::DETECTOR_FAILED => {
             let cause =
                 DetectorFailure::ALL.get(number as usize).map_or("the cause is unknown", |cause| cause.description());

@@ -314,6 +314,8 @@ pub mod reason {
     pub const OFFENDER_HOLD_PLACED: u8 = 25;
     /// The action's user or session was already under an automatic hold. The value is 0.
     pub const OFFENDER_HOLD: u8 = 26;
+    /// There was no room to store the violation or hold of the user or session. The value is 0.
+    pub const OFFENDERS_FULL: u8 = 27;
 }
 
 /// The state of one limit, as recorded in a decision.

@@ -28,7 +28,6 @@
 
 use nethical_protocol::decision::{AgentStatus, Verdict};
 use nethical_protocol::limits::SESSIONS_BYTES_MAX;
-use nethical_protocol::settings::quarantine::HoldEffect;
 use nethical_protocol::{probe, sometimes};
 
 use super::Ledger;
@@ -80,8 +79,7 @@ impl Ledger {
         let agent = self.agents.get(&decide.actor);
         let mut is_held = agent.is_some_and(|agent| !agent.status_verdict().is_allowed());
         self.holds.matching(hold_target_of(decide), |_, verdict| is_held |= !verdict.is_allowed());
-        let offender = self.offenders.get(&decide.requester(), decide.is_self_reported, self.now_ns);
-        is_held || offender.and_then(|offender| offender.hold).is_some_and(|hold| hold.effect == HoldEffect::Block)
+        is_held || !self.offenders.hold_verdict(decide, self.now_ns).is_allowed()
     }
 
     /// Applies the effects of a decision: stores the updated agent, charges the limits, creates the

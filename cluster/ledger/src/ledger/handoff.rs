@@ -244,7 +244,7 @@ impl Ledger {
         self.orders.absorb(part.orders);
         self.sessions.absorb(part.sessions);
         for (requester, offender) in part.offenders.entries.iter() {
-            self.offenders.put(*requester, *offender);
+            self.offenders.entries.insert(*requester, *offender);
         }
         for (agent, known) in part.destinations.iter() {
             self.destinations.insert(*agent, known.clone());

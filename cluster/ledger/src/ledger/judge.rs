@@ -164,7 +164,12 @@ impl Ledger {
         let is_full = cannot_reserve || (decide.reserves() && self.reservations.is_at_limit(&decide.requester()));
         let review = self.review(decide, now_ns);
         let risk = assessment.score;
-        let (mut results, mut review_says) = self.check_results(decide, &profiles, risk, &judgement, review, is_full);
+        let (mut results, mut review_says) =
+            self.check_results(decide, &profiles.agent, risk, &judgement, review, is_full);
+        let by_offender_hold = self.offenders.hold_verdict(decide, now_ns);
+        if by_offender_hold > Verdict::Allow {
+            results.push((Reverse(by_offender_hold), ReasonV1::OffenderHold));
+        }
         // A failure of the external detector is reported even if it does not change the verdict.
         let unscanned =
             decide.detector_failure.map(|failure| (Reverse(failure.verdict), ReasonV1::DetectorFailed(failure.cause)));
@@ -172,6 +177,12 @@ impl Ledger {
         results.extend(stuck(&findings).map(|calls| (Reverse(Verdict::Restrict), ReasonV1::Repetition(calls))));
         let mut new_hold =
             self.triggered_hold(now_ns, decide, &profiles, &assessment, &findings, most_severe_verdict(&results));
+        if offender.is_some() && !self.offenders.has_room(&decide.requester()) {
+            let not_stored = new_hold.take_if(|new| matches!(new.reason, ReasonV1::OffenderHoldPlaced(_)));
+            if assessment.violates || not_stored.is_some() {
+                results.push((Reverse(Verdict::Block), ReasonV1::OffendersFull));
+            }
+        }
         results.extend(new_hold.map(|new| (Reverse(verdict_of(new.hold.effect)), new.reason)));
 
         let observed = strictest_result(decide, &results);
@@ -220,7 +231,7 @@ impl Ledger {
     fn check_results(
         &self,
         decide: &DecideV1,
-        Profiles { agent, offender }: &Profiles,
+        agent: &AgentEntry,
         risk: u16,
         judgement: &QuotaCheck,
         review: Review,
@@ -238,9 +249,6 @@ impl Ledger {
         if let Some(hold) = agent.hold {
             sometimes!(true, "a hold on an agent was enforced");
             say(verdict_of(hold.effect), hold.rule.map_or(ReasonV1::AgentHold, ReasonV1::AutomaticHold));
-        }
-        if let Some(hold) = offender.and_then(|offender| offender.hold) {
-            say(verdict_of(hold.effect), ReasonV1::OffenderHold);
         }
         self.holds.matching(hold_target_of(decide), |id, verdict| {
             sometimes!(true, "a hold on a tenant or the cluster was enforced");

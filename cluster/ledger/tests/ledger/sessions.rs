@@ -151,6 +151,7 @@ fn a_cluster_wide_limit_counts_a_call_but_not_its_result() {
 fn attempt(bench: &mut Bench, customer: usize, verdict: Verdict, edit: fn(&mut DecideV1)) -> DecidedV1 {
     let mut decide = DecideV1 { is_self_reported: false, ..action(bench, customer) };
     edit(&mut decide);
+    decide.named_user = decide.user;
     decide.agent_version = bench.ledger.policy_view(&decide.requester(), decide.is_self_reported).version;
     decide.evaluation.verdict = VerdictOrAllow(verdict);
     bench.decide(decide)
@@ -186,16 +187,24 @@ fn a_first_violation_weighs_less_in_a_long_session() {
 }
 
 #[test]
-fn a_full_table_keeps_its_offenders_and_counts_new_ones_against_the_agent() {
+fn a_full_table_keeps_its_offenders_and_spares_the_other_users() {
     let mut bench = Bench::ready();
     let capacity = OFFENDERS_PER_GROUP_MAX / 2;
-    for customer in 0..=capacity {
+    for customer in 0..capacity {
         attempt(&mut bench, customer, Verdict::Block, |_| {});
     }
+    assert!(attempt(&mut bench, capacity, Verdict::Terminate, |_| {}).reasons.contains(&ReasonV1::OffendersFull));
     assert_eq!(bench.ledger.offenders().count(), capacity);
-    for customer in [0, capacity] {
-        assert!(attempt(&mut bench, customer, Verdict::Allow, |_| {}).risk > 0);
-    }
+    assert!(attempt(&mut bench, 0, Verdict::Allow, |_| {}).risk > 0);
+    let bystander = attempt(&mut bench, capacity + 1, Verdict::Allow, |decide| decide.request.content = [1; 8]);
+    assert_eq!(bystander.verdict, Verdict::Allow);
+}
+
+#[test]
+fn logging_in_does_not_end_the_hold_on_a_session() {
+    let mut bench = Bench::ready();
+    attempt(&mut bench, 0, Verdict::Terminate, |decide| decide.user = id(""));
+    assert_eq!(attempt(&mut bench, 0, Verdict::Allow, |_| {}).reasons, [ReasonV1::OffenderHold]);
 }
 
 #[test]

@@ -203,6 +203,7 @@ fn reason_number(from: &ReasonV1) -> (u8, u64) {
         ReasonV1::AutomaticHold(rule) => (reason::AUTOMATIC_HOLD, rule.0),
         ReasonV1::OffenderHoldPlaced(rule) => (reason::OFFENDER_HOLD_PLACED, rule.map_or(0, |rule| rule.0)),
         ReasonV1::OffenderHold => (reason::OFFENDER_HOLD, 0),
+        ReasonV1::OffendersFull => (reason::OFFENDERS_FULL, 0),
         ReasonV1::DetectorFailed(cause) => (reason::DETECTOR_FAILED, *cause as u64),
         ReasonV1::Repetition(calls) => (reason::REPETITION, u64::from(*calls)),
     }
