@@ -220,6 +220,14 @@ pub struct DecidedV1 {
     pub ahead: Vec<LeasePrefetchV1>,
 }
 
+impl DecidedV1 {
+    /// Returns the verdict that would have applied without observe mode. Trust is learned from this
+    /// verdict, so that an observed attack is still stopped once verdicts are enforced.
+    pub fn strictest_verdict(&self) -> Verdict {
+        self.observed.as_ref().map_or(self.verdict, |(verdict, _)| *verdict)
+    }
+}
+
 /// A reason for a verdict in compact form. The HTTP and QUIC APIs render it as text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum ReasonV1 {

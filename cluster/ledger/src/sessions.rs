@@ -15,7 +15,6 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use nethical_protocol::action::ActionKind;
-use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::SESSION_IDLE_S;
 use nethical_protocol::{probe, sometimes};
@@ -23,6 +22,7 @@ use nethical_protocol::{probe, sometimes};
 use crate::agent::AgentKey;
 use crate::agent::behaviour::{RepeatRun, SessionLabels};
 use crate::command::DecideV1;
+use crate::outcome::DecidedV1;
 use crate::taint::Session;
 
 mod tombstones;
@@ -120,7 +120,8 @@ impl SessionTable {
     }
 
     /// Updates the session of a decision, whose audit record is at `leaf_index`.
-    pub fn record(&mut self, now_ns: u64, decide: &DecideV1, verdict: Verdict, leaf_index: u64) {
+    pub fn record(&mut self, now_ns: u64, decide: &DecideV1, decided: &DecidedV1, leaf_index: u64) {
+        let verdict = decided.verdict;
         let key = decide.session_key();
         let labels = if verdict.is_allowed() { decide.evaluation.facts.labels } else { 0 };
         let needs_entry = decide.marks.is_some() || labels != 0;
@@ -147,7 +148,7 @@ impl SessionTable {
             if verdict.is_allowed() {
                 taint.renew_scripts(&marks.files);
             }
-            taint.flag(&marks.flagged, verdict, decide.review.digest);
+            taint.flag(&marks.flagged, decided.strictest_verdict(), decide.review.digest);
             self.bytes += entry.bytes();
         }
     }

@@ -274,8 +274,9 @@ fn approvers_of(view: &ControlView, escalated: &DecisionLeaf) -> Vec<Arc<str>> {
 
 fn of_decision(view: &ControlView, decided: &DecisionLeaf) -> Vec<Topic> {
     let near = decided.quota.iter().filter(|quota| may_have_event(view, quota));
-    let mut topics: Vec<Topic> =
-        near.map(|quota| Topic::Usage(LimitNumber(quota.limit), quota.flags & 1 == 1)).collect();
+    let mut topics: Vec<Topic> = near
+        .map(|quota| Topic::Usage(LimitNumber(quota.limit), quota.flags & 1 == 1 && !decided.is_allowed()))
+        .collect();
     if decided.verdict == Verdict::Allow as u8 && decided.policy_verdict == Verdict::Allow as u8 {
         return topics;
     }

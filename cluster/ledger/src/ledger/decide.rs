@@ -91,7 +91,7 @@ impl Ledger {
         if let Some(offender) = profiles.offender {
             self.offenders.put(decide.requester(), offender);
         }
-        self.quota.track_denials(&judgement, goes_ahead);
+        self.quota.track_denials(&judgement);
         let ahead = match goes_ahead {
             true => self.quota.prefetches_for(&judgement, decide.is_critical),
             false => Vec::new(),
@@ -100,11 +100,11 @@ impl Ledger {
         if goes_ahead && decide.reserves() {
             self.reserve(decide, holds);
         }
-        if goes_ahead && !decide.destinations.is_empty() {
+        if goes_ahead && decided.strictest_verdict() < Verdict::Block && !decide.destinations.is_empty() {
             self.destinations.learn(self.now_ns, decide.actor, &decide.destinations);
         }
         self.apply_review(decide, review, decided.verdict);
-        self.store_session(decide, decided.verdict);
+        self.store_session(decide, &decided);
         self.take_keys(decide);
         self.sweep_agents(SWEPT_PER_DECISION);
         self.offenders.sweep(self.now_ns, SWEPT_PER_DECISION);
@@ -112,8 +112,8 @@ impl Ledger {
     }
 
     /// Updates the action's session, and keeps the session table within its capacity.
-    fn store_session(&mut self, decide: &DecideV1, verdict: Verdict) {
-        self.sessions.record(self.now_ns, decide, verdict, self.next_leaf);
+    fn store_session(&mut self, decide: &DecideV1, decided: &DecidedV1) {
+        self.sessions.record(self.now_ns, decide, decided, self.next_leaf);
         self.sessions.sweep(self.now_ns, SWEPT_PER_DECISION);
         if self.sessions.bytes() > SESSIONS_BYTES_MAX {
             let open = self.approvals.iter().filter(|(_, approval)| approval.state.is_open());

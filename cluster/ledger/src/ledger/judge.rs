@@ -164,8 +164,7 @@ impl Ledger {
         let is_full = cannot_reserve || (decide.reserves() && self.reservations.is_at_limit(&decide.requester()));
         let review = self.review(decide, now_ns);
         let risk = assessment.score;
-        let (mut results, mut review_says) =
-            self.check_results(decide, &profiles.agent, risk, &judgement, review, is_full);
+        let (mut results, review_says) = self.check_results(decide, &profiles.agent, risk, &judgement, review, is_full);
         let by_offender_hold = self.offenders.hold_verdict(decide, now_ns);
         if by_offender_hold > Verdict::Allow {
             results.push((Reverse(by_offender_hold), ReasonV1::OffenderHold));
@@ -188,8 +187,9 @@ impl Ledger {
         let observed = strictest_result(decide, &results);
         if decide.is_observed {
             let not_placed = new_hold.take().map(|new| new.reason);
-            results.retain(|(_, reason)| Some(*reason) != not_placed && is_always_enforced(*reason, cannot_reserve));
-            review_says = review_says.filter(|_| matches!(review, Review::Approved(_) | Review::Granted(_)));
+            results.retain(|(_, reason)| {
+                Some(*reason) != not_placed && is_always_enforced(*reason, review, cannot_reserve)
+            });
         }
         let verdict = most_severe_verdict(&results);
         let review_says = review_says.filter(|_| review.is_reported(verdict));
@@ -198,7 +198,11 @@ impl Ledger {
 
         count_action(&mut profiles.agent, now_ns, decide, verdict);
         if assessment.affects_risk(decide.kind, verdict) {
-            profiles.learn(now_ns, &assessment, &decide.evaluation, &findings);
+            profiles.learn_overall(now_ns, &decide.evaluation, &findings);
+            // The false positives of a rule that was only tried out must not restrict anyone later.
+            if !decide.is_observed {
+                profiles.learn(now_ns, &assessment);
+            }
         }
         if let Some(new_hold) = new_hold {
             self.place_automatic_hold(&decide.actor, &mut profiles, new_hold);
@@ -325,15 +329,16 @@ fn strictest_result(decide: &DecideV1, results: &[CheckResult]) -> Option<(Verdi
     Some((most_severe_verdict(&results), top_reasons(results, None, &[])))
 }
 
-/// Returns `true` if a check applies even to a tenant in observe mode. These are the kill switch, and
-/// a reservation that cannot be stored.
-fn is_always_enforced(reason: ReasonV1, cannot_reserve: bool) -> bool {
+/// Returns `true` if a check applies even to a tenant in observe mode. These are the kill switch, an
+/// earlier approval that is pending or denied, and a reservation that cannot be stored.
+fn is_always_enforced(reason: ReasonV1, review: Review, cannot_reserve: bool) -> bool {
     match reason {
         ReasonV1::AgentState(_)
         | ReasonV1::AgentHold
         | ReasonV1::Hold(_)
         | ReasonV1::AutomaticHold(_)
         | ReasonV1::OffenderHold => true,
+        ReasonV1::Policy(_) => matches!(review, Review::Pending(_) | Review::Denied(_) | Review::Mismatch(_)),
         ReasonV1::ReservationsFull => cannot_reserve,
         _ => false,
     }

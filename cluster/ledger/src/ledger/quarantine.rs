@@ -36,13 +36,17 @@ impl Profiles {
     }
 
     /// Counts an action, whose `assessment` is based on [`Profiles::risk`].
-    pub fn learn(&mut self, now_ns: u64, assessment: &Assessment, evaluation: &EvaluationV1, findings: &[DetectionV1]) {
+    pub fn learn(&mut self, now_ns: u64, assessment: &Assessment) {
         if let Some(offender) = &mut self.offender {
             offender.learn(now_ns, assessment);
         } else {
             self.agent.risk.learn(now_ns, assessment);
             self.agent.watch.count(assessment);
         }
+    }
+
+    /// Counts an action in the score that is displayed for the agent.
+    pub fn learn_overall(&mut self, now_ns: u64, evaluation: &EvaluationV1, findings: &[DetectionV1]) {
         let overall = self.agent.overall_risk.assess(now_ns, evaluation, findings);
         self.agent.overall_risk.learn(now_ns, &overall);
     }

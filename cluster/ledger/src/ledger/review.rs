@@ -262,7 +262,8 @@ impl Ledger {
         let blocked = EvaluationV1 { verdict: VerdictOrAllow(Verdict::Block), ..EvaluationV1::default() };
         let assessment = profiles.risk().assess(self.now_ns, &blocked, &[]);
         if assessment.affects_risk(denied.kind, Verdict::Block) {
-            profiles.learn(self.now_ns, &assessment, &blocked, &[]);
+            profiles.learn(self.now_ns, &assessment);
+            profiles.learn_overall(self.now_ns, &blocked, &[]);
             self.agents.insert(denied.agent, profiles.agent);
             if let Some(offender) = profiles.offender {
                 self.offenders.put(requester, offender);

@@ -64,10 +64,10 @@ impl Quota {
     }
 
     /// Updates the denials of the unshared budgets that an action was checked against.
-    pub(crate) fn track_denials(&mut self, check: &QuotaCheck, goes_ahead: bool) {
+    pub(crate) fn track_denials(&mut self, check: &QuotaCheck) {
         for item in check.items.iter().filter(|item| item.lease.is_none()) {
             let lacks_room = matches!(item.fit, CapacityCheck::After(_) | CapacityCheck::Exhausted);
-            let is_denied = lacks_room && item.enforces() && !item.is_gate && !goes_ahead;
+            let is_denied = lacks_room && item.enforces() && !item.is_gate;
             if is_denied || self.denials.contains_key(&item.key) {
                 self.track(item.key, item.used, is_denied.then_some(item.cost), check.now_ns);
             }

@@ -230,6 +230,32 @@ fn observe_mode_terminates_neither_the_user_nor_the_agent() {
         let mut bench = Bench::ready();
         let decided = attempt(&mut bench, 0, Verdict::Terminate, edit);
         assert!(decided.verdict == Verdict::Allow && matches!(decided.observed, Some((Verdict::Terminate, _))));
-        assert!(attempt(&mut bench, 0, Verdict::Allow, |_| {}).verdict.is_allowed());
+        let enforced = attempt(&mut bench, 0, Verdict::Allow, |_| {});
+        assert_eq!((enforced.verdict, enforced.risk), (Verdict::Allow, 0));
     }
+}
+
+#[test]
+fn an_observed_attack_earns_no_trust() {
+    let mut bench = Bench::ready();
+    attempt(&mut bench, 0, Verdict::Block, |decide| {
+        decide.is_observed = true;
+        decide.destinations = vec![7];
+        decide.marks = Some(Box::new(TaintUpdateV1 { flagged: vec![9], ..TaintUpdateV1::default() }));
+    });
+    let key = action(&bench, 0).session_key();
+    assert!(bench.ledger.known_destinations(&key.agent).is_none());
+    assert!(!bench.ledger.session(&key).is_decided(9));
+}
+
+#[test]
+fn observe_mode_does_not_override_an_approver() {
+    let mut bench = Bench::ready();
+    let approval = bench.ledger.leaf_count();
+    attempt(&mut bench, 0, Verdict::Escalate, |_| {});
+    let resume = |bench: &mut Bench| attempt(bench, 0, Verdict::Escalate, |decide| decide.is_observed = true).verdict;
+
+    assert_eq!(resume(&mut bench), Verdict::Escalate);
+    bench.apply(HeaderV1::DecideApproval(bench.word(approval, false, "ann")));
+    assert_eq!(resume(&mut bench), Verdict::Block);
 }

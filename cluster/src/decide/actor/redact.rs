@@ -68,10 +68,11 @@ impl Retention {
         let has_secret = evaluation.detections.iter().any(|found| found.detector == SECRETS);
         // If the action was too complex to scan completely, it may contain an undetected secret.
         let is_unscanned = evaluation.rules.contains(&rule_hash(TOO_COMPLEX));
+        let strictest = evaluation.observed.as_ref().map_or(evaluation.verdict.0, |observed| observed.verdict);
         let is_sensitive = is_observation || has_secret || is_unscanned || obliges("redact-logs");
         Self {
             redaction: if is_sensitive { floor.max(Redaction::Minimal) } else { floor },
-            omits_content: is_observation && evaluation.verdict.0.is_allowed() && !obliges("log-full"),
+            omits_content: is_observation && strictest.is_allowed() && !obliges("log-full"),
         }
     }
 }

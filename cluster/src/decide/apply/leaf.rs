@@ -139,7 +139,7 @@ pub fn decision(asked: &DecideV1, decided: &DecidedV1) -> DecisionLeaf {
     // Obligations, notifications and rate limit headers are derived from the leaf, so it must not list
     // rules or limits as enforced if the tenant is in observe mode.
     if asked.is_observed {
-        if evaluation.verdict.0 != Verdict::Allow {
+        if evaluation.verdict.0 != Verdict::Allow && leaf.reason(reason::POLICY).is_none() {
             leaf.policy_verdict = Verdict::Allow as u8;
             leaf.rules.clear();
         }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
+use nethical_audit_store::body::BodyV1;
 use nethical_env::{block_in_place, timeout};
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::api::{ReplayPage, ReplaySummary};
@@ -151,7 +152,12 @@ impl Sampler {
 
     fn see(&mut self, leaf: &LeafV1, opened: &Opened) {
         let Some(found) = self.covered(leaf) else { return };
-        if was_allowed(found) {
+        // The leaf of a tenant in observe mode has the enforced verdict, and the body has the policy's.
+        let is_allowed = match opened {
+            Opened::Body(BodyV1::Decision { evaluation, .. }) => evaluation.verdict.0.is_allowed(),
+            _ => was_allowed(found),
+        };
+        if is_allowed {
             self.see_allowed(leaf, found, opened);
         } else {
             self.see_stopped(leaf, found, opened);
