@@ -1,4 +1,4 @@
-// Tests the policy editor: an administrator writes a policy without a `permit` rule, fixes it, and runs it as a canary.
+// Tests the policy editor: an administrator writes a policy without a `permit` rule, fixes it, and activates it.
 import { button, card, enter, goTo, link, logIn, press } from "./support/person";
 import { DESKTOP, expect, test } from "./support/test";
 
@@ -6,7 +6,7 @@ const FORBID = '@id("no-coupons") forbid (principal, action, resource == Tool::"
 
 test.use({ viewport: DESKTOP, colorScheme: "dark" });
 
-test("a policy without a permit shows a warning, and its fix is replayed, run as a canary and rolled back", async ({
+test("a policy without a permit shows a warning, and its fix is replayed, activated and rolled back", async ({
   cluster,
   page,
 }) => {
@@ -43,22 +43,20 @@ test("a policy without a permit shows a warning, and its fix is replayed, run as
   await expect(link(impact, "coupon by seller")).toBeVisible();
   expect(await verdictOf("coupon"), "a replay changes nothing").toBe("allow");
 
-  await press(button(draft, "Start canary"));
-  // Only 100% guarantees that the canary includes this agent.
-  await enter(dialog.getByLabel("Percentage of agents"), "100");
-  await press(button(dialog, "Apply canary"));
-  await expect(dialog).toContainText("The version is now active for 100% of agents.");
+  await press(button(draft, "Activate"));
+  await press(button(dialog, "Activate now"));
+  await expect(dialog).toContainText("The version is now active for all agents.");
   await press(button(dialog, "Done"));
   expect([await verdictOf("coupon"), await verdictOf("search")]).toEqual(["block", "allow"]);
 
-  const canary = card(page, "Policy versions").getByRole("row").filter({ hasText: "canary" });
-  await expect(canary).toContainText("carla");
-  await expect(canary.locator("time")).toBeVisible();
+  const version = card(page, "Policy versions").getByRole("row").filter({ hasText: "carla" });
+  await expect(version).toContainText("active");
+  await expect(version.locator("time")).toBeVisible();
 
-  await press(button(card(page, "Canary"), "Roll back"));
+  await press(button(rules, "Roll back"));
   await press(button(dialog, "Roll back now"));
   await expect(dialog).toContainText("Rolled back.");
   await press(button(dialog, "Done"));
-  await expect(card(page, "Canary")).toBeHidden();
+  await expect(version).toContainText("previous");
   expect(await verdictOf("coupon")).toBe("allow");
 });

@@ -1,7 +1,7 @@
-// Dialogs that activate a policy version, either for all agents or as a canary, and that roll it back.
+// Dialogs that activate a policy version and roll it back.
 import { type ReactNode, type Ref, useImperativeHandle, useRef, useState } from "react";
 import { ApiError, api, ok, type Schemas } from "../../api/client";
-import { ChangeButton, Input, unacknowledged, type Values } from "../../components/Form";
+import { ChangeButton, unacknowledged, type Values } from "../../components/Form";
 import { Notice } from "../../components/Layout";
 import { Text } from "../../components/Text";
 import { useTenant } from "../../lib/caller";
@@ -14,10 +14,9 @@ type Source = { text: string } | { digest: string };
 /** The errors of the pre-activation check, which `force` skips. */
 const FORCEABLE = ["policy-too-restrictive", "policy-removes-base"];
 
-async function activate(source: Source, query: { tenant?: string; force?: boolean; canary_percent?: number }) {
-  if ("text" in source && !query.canary_percent)
-    return ok(api.PUT("/v1/policy", { params: { query }, ...asText(source.text) }));
-  const { digest } = "text" in source ? await ok(api.POST("/v1/policies", asText(source.text))) : source;
+async function activate(source: Source, query: { tenant?: string; force?: boolean }) {
+  if ("text" in source) return ok(api.PUT("/v1/policy", { params: { query }, ...asText(source.text) }));
+  const { digest } = source;
   return ok(api.POST("/v1/policies/{digest}/activate", { params: { path: { digest }, query } }));
 }
 
@@ -25,27 +24,22 @@ interface ActivateProps {
   label: string;
   className?: string;
   source: Source;
-  /** If set, the policy is activated as a canary, and this is the dialog's default percentage of agents. */
-  percent?: number;
   /** Warnings to show in the dialog. */
   children?: ReactNode;
 }
 
-export function ActivateButton({ label, className, source, percent, children }: ActivateProps) {
+export function ActivateButton({ label, className, source, children }: ActivateProps) {
   const [tenant, force] = [useTenant(), useRef<ForceHandle>(null)];
-  const canary = useBundles().data?.bundles.find((bundle) => bundle.state === "canary");
-  const endsCanary = canary && !("digest" in source && source.digest === canary.digest);
   const name = "digest" in source ? `version ${short(source.digest)}` : "the draft";
   const scope = tenant ? `all agents in tenant ${tenant}` : "all agents";
   async function change(values: Values) {
-    const canary_percent = percent && Number(values("percent"));
     try {
-      const done = await activate(source, { tenant, canary_percent, force: !!values("force") || undefined });
+      const done = await activate(source, { tenant, force: !!values("force") || undefined });
       return (
         <>
           {unacknowledged(done) ?? (
             <Notice tone="good">
-              <Text>{`The version is now active for ${canary_percent ? `${canary_percent}% of agents` : scope}.`}</Text>
+              <Text>{`The version is now active for ${scope}.`}</Text>
             </Notice>
           )}
           {done.replay?.message && (
@@ -61,36 +55,12 @@ export function ActivateButton({ label, className, source, percent, children }: 
     }
   }
   return (
-    <ChangeButton
-      label={label}
-      className={className}
-      title={percent ? `Run ${name} as a canary` : `Activate ${name}`}
-      confirm={percent ? "Apply canary" : "Activate now"}
-      change={change}
-    >
+    <ChangeButton label={label} className={className} title={`Activate ${name}`} confirm="Activate now" change={change}>
       <p>
-        <Text>
-          {percent
-            ? "The canary's verdicts are enforced for a percentage of agents. The rest keep the active version."
-            : `This version will apply to ${scope} immediately.`}
-        </Text>{" "}
-        You can roll it back later. The cluster rejects a version that would block most recently allowed actions, or
-        that removes the base.
+        <Text>{`This version will apply to ${scope} immediately.`}</Text> You can roll it back later. The cluster
+        rejects a version that would block most recently allowed actions, or that removes the base.
       </p>
-      {endsCanary && <Notice tone="note">This ends the current canary, version {short(canary.digest)}.</Notice>}
       {children}
-      {percent && (
-        <Input
-          label="Percentage of agents"
-          name="percent"
-          type="number"
-          required
-          min={1}
-          max={100}
-          defaultValue={percent}
-          hint="If you have few agents, a small percentage may select none of them."
-        />
-      )}
       <Force ref={force} />
     </ChangeButton>
   );
@@ -120,16 +90,14 @@ function Force({ ref }: { ref: Ref<ForceHandle> }) {
 export function RollBackButton({ active }: { active: Schemas["PolicyView"] }) {
   const [tenant, bundles] = [useTenant(), useBundles().data?.bundles];
   const previous = bundles?.find((bundle) => bundle.state === "previous");
-  const outcome = active.canary
-    ? `Version ${short(active.digest)} replaces the canary and applies to all agents again.`
-    : previous
-      ? `The previous version, ${short(previous.digest)}, becomes active again.`
-      : bundles && tenant && "The tenant no longer has its own policy. The cluster policy still applies.";
+  const outcome = previous
+    ? `The previous version, ${short(previous.digest)}, becomes active again.`
+    : bundles && tenant && "The tenant no longer has its own policy. The cluster policy still applies.";
   if (!outcome) return null;
   async function rollBack() {
     // A second rollback would undo the first, so check that the policy has not changed since the dialog was opened.
     const now = await readActive(tenant);
-    if (now?.digest !== active.digest || now.canary?.digest !== active.canary?.digest) {
+    if (now?.digest !== active.digest) {
       throw new Error("The active policy changed after you opened this dialog. Close it and review the change");
     }
     const done = await ok(api.POST("/v1/policy/rollback", { params: { query: { tenant } } }));

@@ -6,7 +6,6 @@ import { ChangeButton } from "../../components/Form";
 import { Card, Notice } from "../../components/Layout";
 import { Failure } from "../../components/Loaded";
 import { Text } from "../../components/Text";
-import { useTenant } from "../../lib/caller";
 import { count } from "../../lib/format";
 import { ActivateButton } from "./Activate";
 import type { Check, Draft } from "./draft";
@@ -30,7 +29,7 @@ export function EditorCard({
   check: Check;
   editor: RefObject<EditorHandle | null>;
 }) {
-  const [tenant, mayChange] = [useTenant(), useMayChange()];
+  const mayChange = useMayChange();
   function addExample() {
     draft.set(check.isEmpty ? EXAMPLE : `${EXAMPLE}\n${draft.text}`);
     editor.current?.goTo({ line: 1, column: 1 });
@@ -98,18 +97,10 @@ export function EditorCard({
             </button>
           )}
           {mayChange && draft.isChanged && check.isUsable && (
-            <>
-              {!tenant && (
-                <ActivateButton label="Start canary" source={source} percent={10}>
-                  {warnings}
-                  {outdatedWarning}
-                </ActivateButton>
-              )}
-              <ActivateButton label="Activate" className="primary" source={source}>
-                {warnings}
-                {outdatedWarning}
-              </ActivateButton>
-            </>
+            <ActivateButton label="Activate" className="primary" source={source}>
+              {warnings}
+              {outdatedWarning}
+            </ActivateButton>
           )}
         </div>
       </div>
