@@ -87,7 +87,7 @@ test("a model call is one row with its cost, and the default export adds up", as
   await logIn(page, `${cluster.url()}/decisions`, await cluster.key("fay", "auditor", "studio"));
 
   await expect(page.getByLabel("From (Asia/Tokyo)")).toBeVisible();
-  const row = page.getByRole("row").filter({ hasText: "$0.24 for 6,000 tokens (estimated)" });
+  const row = page.getByRole("row").filter({ hasText: "$0.2400 for 6,000 tokens (estimated)" });
   await expect(row).toContainText(/GMT\+9.*allow/);
   await expect(page.getByText("Cost settled: studio-model")).toBeHidden();
   const exported = await exportRows(page);

@@ -30,7 +30,7 @@ async function send(body: Schemas["AdjustmentRequest"]): Promise<ReactNode | Nex
   const result = (
     <>
       <Notice tone={isApplied ? "good" : "warn"}>
-        The {micros < 0 ? "credit" : "charge"} of {amount(Math.abs(micros), "usd_micros", true)} was{" "}
+        The {micros < 0 ? "credit" : "charge"} of {amount(Math.abs(micros), "usd_micros", "exact")} was{" "}
         {replayed && "already "}recorded as{" "}
         <a href={address(`/decisions/${entry}`, { tenant: body.tenant })}>audit record {entry}</a>.
         {pending && " Some partitions have not applied it yet, and may still spend this amount."}

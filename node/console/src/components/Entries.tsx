@@ -4,7 +4,7 @@ import type { Schemas } from "../api/client";
 import { actionOf } from "../api/reads";
 import { address } from "../lib/address";
 import { useTenant } from "../lib/caller";
-import { count, money, number } from "../lib/format";
+import { COST_DECIMALS, count, money, number } from "../lib/format";
 import { Badge } from "./Badge";
 import { Table } from "./Table";
 import { Text } from "./Text";
@@ -100,9 +100,9 @@ export function meaningOf({ decision, details = {}, body, kind }: Schemas["Entry
     .join("; ");
 }
 
-/** Formats the money and tokens in a map from unit to amount, such as "$0.02 for 1,200 tokens". */
+/** Formats the money and tokens in a map from unit to amount, such as "$0.0215 for 1,200 tokens". */
 function usageOf(amounts: Record<string, number> = {}): string {
-  const spent = money(amounts);
+  const spent = money(amounts, COST_DECIMALS);
   return [spent !== "–" && spent, amounts.tokens && `${number(amounts.tokens)} tokens`].filter(Boolean).join(" for ");
 }
 

@@ -36,7 +36,7 @@ function usedFraction({ limit, counter }: Row): number {
 
 /** Describes a limit, for example "$500.00 per month for each agent". */
 function describeLimit(limit: Limit): string {
-  const format = (value: number) => amount(value, limit.unit ?? "requests");
+  const format = (value: number) => amount(value, limit.unit ?? "requests", "exact");
   const each = limit.key.filter((part) => part !== "tenant");
   const only = [limit.agent, limit.cohort, limit.tool, ...(limit.tools ?? [])].filter(Boolean);
   const scope =
@@ -212,23 +212,11 @@ function Meter({ limit, counter, recent }: Row & { recent?: Schemas["StatsView"]
   );
 }
 
-const WHEN = new Intl.DateTimeFormat("en-GB", {
-  day: "numeric",
-  month: "short",
-  hour: "2-digit",
-  minute: "2-digit",
-  timeZoneName: "short",
-});
-
 function Forecast({ left }: { left: number }) {
   if (left === Infinity) return <small>Expected to last until it resets</small>;
   if (left <= 0) return <Badge tone="bad">exhausted</Badge>;
   if (left > 300 * 86_400) return <small>Expected to last more than 300 days</small>;
-  return (
-    <small>
-      <Badge tone="warn">{`runs out in about ${duration(left)}`}</Badge> {WHEN.format(Date.now() + left * 1_000)}
-    </small>
-  );
+  return <Badge tone="warn">{`runs out in about ${duration(left)}`}</Badge>;
 }
 
 /**

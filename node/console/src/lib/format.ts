@@ -20,18 +20,24 @@ export function isMoney(unit: string): boolean {
   return /^[a-z]{3}_micros$/.test(unit);
 }
 
+/** Decimal places for the cost of a single call or session, which is often less than a cent. */
+export const COST_DECIMALS = 4;
+
 /**
- * Formats an amount with its unit. Monetary values are given in millionths of the currency. They are rounded to cents,
- * unless they are less than one cent or `isExact` is set.
+ * Formats an amount with its unit. Monetary values are given in millionths of the currency. They get a fixed number of
+ * decimal places, so that a column lines up. A smaller amount appears as "<$0.01", so that it does not look free.
  */
-export function amount(value: number, unit: string, isExact = false): string {
+export function amount(value: number, unit: string, decimals: number | "exact" = 2): string {
   if (!isMoney(unit)) return `${number(value)} ${value === 1 ? unit.replace(/(request|token)s/, "$1") : unit}`;
-  const [currency, whole] = [unit.slice(0, -MICROS.length), Number(value) / 1e6];
-  return whole.toLocaleString("en", {
-    style: "currency",
-    currency,
-    maximumFractionDigits: isExact || Math.abs(whole) < 0.01 ? 6 : 2,
-  });
+  const format = (micros: number) =>
+    (micros / 1e6).toLocaleString("en", {
+      style: "currency",
+      currency: unit.slice(0, -MICROS.length),
+      minimumFractionDigits: decimals === "exact" ? 2 : decimals,
+      maximumFractionDigits: decimals === "exact" ? 6 : decimals,
+    });
+  const smallest = decimals === "exact" ? 1 : 10 ** (6 - decimals);
+  return value > 0 && value < smallest ? `<${format(smallest)}` : format(Number(value));
 }
 
 /** Parses a decimal amount into millionths, without rounding. Throws if it is not a non-negative number. */
@@ -42,9 +48,9 @@ export function microsOf(text: string): number {
 }
 
 /** Formats the monetary amounts in a map from unit to amount. Returns a dash if there are none. */
-export function money(amounts: Record<string, number>): string {
+export function money(amounts: Record<string, number>, decimals?: number): string {
   const spent = Object.entries(amounts).filter(([unit]) => isMoney(unit));
-  return spent.map(([unit, value]) => amount(value, unit)).join(" + ") || "–";
+  return spent.map(([unit, value]) => amount(value, unit, decimals)).join(" + ") || "–";
 }
 
 /** Formats a duration in a single unit: seconds, minutes, hours or days. */

@@ -58,7 +58,7 @@ export function Decision() {
 function amounts(byUnit: Record<string, number> = {}): string {
   return Object.entries(byUnit)
     .filter(([unit]) => !unit.startsWith("tokens.") && unit !== "in_flight")
-    .map(([unit, value]) => amount(value, unit, true))
+    .map(([unit, value]) => amount(value, unit, "exact"))
     .join(", ");
 }
 

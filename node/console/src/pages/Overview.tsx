@@ -12,7 +12,7 @@ import { type Period, PeriodPicker, usePeriod } from "../components/Period";
 import { columnsOf, Plot, VERDICTS } from "../components/Plot";
 import { Text } from "../components/Text";
 import { Tile, Totals } from "../components/Tiles";
-import { Relative } from "../components/Time";
+import { Relative, ZONE } from "../components/Time";
 import { address } from "../lib/address";
 import { useTenant } from "../lib/caller";
 import { count, sentence } from "../lib/format";
@@ -25,7 +25,7 @@ const ALARM_AGE_MS = 3_600_000;
 
 export function Overview() {
   const [tenant, period] = [useTenant(), usePeriod("24h")];
-  const [stats, feed] = [useStats({ tenant, from: period.from, step: period.step }), useFeed(tenant)];
+  const [stats, feed] = [useStats({ tenant, from: period.from, step: period.step, timezone: ZONE }), useFeed(tenant)];
   const [approvals, holds] = [useApprovals(tenant), useHolds(tenant)];
   const listed = <Page extends object>(
     list: { data?: { pages: Page[] }; error: unknown; hasNextPage: boolean },

@@ -18,7 +18,7 @@ import { address } from "../lib/address";
 import { useMay, useTenant } from "../lib/caller";
 import { download } from "../lib/download";
 import { monthForecast } from "../lib/forecast";
-import { amount, compact, count, isMoney, money, number } from "../lib/format";
+import { amount, COST_DECIMALS, compact, count, isMoney, money, number } from "../lib/format";
 import { useMayOperate } from "./settings/shared";
 
 type Stats = Schemas["StatsView"];
@@ -132,7 +132,7 @@ function History({ stats, period, tenant }: { stats: StatsRead; period: BillingP
                   key={unit}
                   title="Spend"
                   series={[{ name: "Spent", tone: "note" }]}
-                  format={(value) => amount(value, unit)}
+                  format={(value) => amount(value, unit, chartDecimals(stats, unit))}
                   columns={columnsOf(stats, period, (row) => [row?.spend[unit] ?? 0])}
                 />
               ))}
@@ -146,6 +146,11 @@ function History({ stats, period, tenant }: { stats: StatsRead; period: BillingP
       </Loaded>
     </Card>
   );
+}
+
+/** Returns the decimal places for a chart. Below two cents, whole cents could not tell its ticks apart. */
+function chartDecimals({ rows }: Stats, unit: string): number {
+  return rows.some((row) => (row.spend[unit] ?? 0) >= 20_000) ? 2 : COST_DECIMALS;
 }
 
 function describeRange({ from, to, timezone }: Stats): string {
