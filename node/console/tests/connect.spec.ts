@@ -8,7 +8,7 @@ import { test as base, DESKTOP, expect } from "./support/test";
 const test = base.extend({
   // biome-ignore lint/correctness/noEmptyPattern: Playwright infers fixture dependencies from this pattern
   async cluster({}, use) {
-    const cluster = await Cluster.start();
+    const cluster = await Cluster.start({ args: ["--nodes", "2"] });
     await use(cluster);
     await cluster.stop();
   },
@@ -24,6 +24,7 @@ test("a developer opens the printed link, runs the snippet, and sees the action 
 }) => {
   const answer = await page.goto(cluster.link);
   expect(answer?.headers()["content-security-policy"]).toContain("default-src");
+  await expect(page.locator(".notice.warn")).toContainText("data is not replicated");
   await press(button(card(page, "No decisions yet"), "Copy"));
   await expect(button(page, "Copied")).toBeVisible();
   const snippet = await page.evaluate(() => navigator.clipboard.readText());

@@ -2,7 +2,8 @@
 import { api, ok, type Schemas, useRead } from "../api/client";
 import { useStatus } from "../api/reads";
 import { Badge } from "../components/Badge";
-import { Card, Notice, Page, Snippet } from "../components/Layout";
+import { Healthy } from "../components/Healthy";
+import { Card, Page, Snippet } from "../components/Layout";
 import { Loaded } from "../components/Loaded";
 import { Table } from "../components/Table";
 import { Relative } from "../components/Time";
@@ -18,11 +19,7 @@ export function Cluster() {
       <Loaded from={useStatus()}>
         {(status) => (
           <>
-            {status.condition === "healthy" && (
-              <Notice tone="good">
-                <strong>{sentence(status.summary)}</strong> {status.survival && `The cluster ${status.survival}.`}
-              </Notice>
-            )}
+            {status.condition === "healthy" && <Healthy status={status} />}
             {tenant ? (
               <p className="muted">
                 Node and region details require read access to all tenants. If your agents are not receiving decisions,

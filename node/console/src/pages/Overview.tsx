@@ -6,6 +6,7 @@ import { api, ok, type Schemas, useRead } from "../api/client";
 import { useFeed } from "../api/feed";
 import { useApprovals, useChannels, useHolds, useStats, useStatus, useUsage } from "../api/reads";
 import { EntryTable } from "../components/Entries";
+import { Healthy } from "../components/Healthy";
 import { Card, Notice, Page } from "../components/Layout";
 import { Incomplete, isComplete, Loaded } from "../components/Loaded";
 import { type Period, PeriodPicker, usePeriod } from "../components/Period";
@@ -161,10 +162,10 @@ function Health({
         </Notice>
       )}
       {isHealthy && status.data && (
-        <Notice tone={isKnown && !hasEarlier && failing.length + unanswered.length === 0 ? "good" : "plain"}>
-          <strong>{sentence(status.data.summary)}</strong>{" "}
-          {status.data.survival && `The cluster ${status.data.survival}.`}
-        </Notice>
+        <Healthy
+          status={status.data}
+          isAllClear={!!isKnown && !hasEarlier && failing.length + unanswered.length === 0}
+        />
       )}
     </>
   );
