@@ -67,6 +67,12 @@ test("a tenant's admin sets an agent's budget, edits it and corrects a charge", 
   await expect(tile(page, "Forecast for the month")).toHaveText(/^\$/);
   await expect(row("editor-budget")).toContainText(/runs out in about|last until it resets/);
 
+  await test.step("an estimated amount links to its charges", async () => {
+    await link(card(page, "Spend by model"), "$4.00 estimated").click();
+    await expect(card(page, /^Results/).locator("tbody tr")).toHaveText([/\$4\.0000 .*\(estimated\)/]);
+    await page.goBack();
+  });
+
   await press(button(page, "Correct a charge"));
   await enter(dialog.getByLabel("Amount in USD"), "1.25");
   await enter(dialog.getByLabel("Agent"), "editor");
@@ -82,7 +88,10 @@ test("a tenant's admin sets an agent's budget, edits it and corrects a charge", 
 
   await page.getByLabel("Time zone").selectOption("Asia/Tokyo");
   await page.getByLabel("Period").selectOption("12m");
-  await expect(card(page, "Spend per month").getByRole("img")).toHaveAccessibleName(/\$6\.75 spent/);
+  await expect(link(card(page, "Spend per month"), /\$6\.75 spent/)).toHaveAttribute(
+    "href",
+    /from=[^&]*T15%3A00.*&to=/,
+  );
   await page.getByLabel("Period").selectOption("last-month");
   await expect(card(page, "Spend per day")).toContainText(/From 1 \w+ \d+, 00:00 to 1 .*Asia\/Tokyo/);
   await expect(tile(page, "Spent")).toHaveText("–");
@@ -100,6 +109,11 @@ test("an admin finds a user's budget and prices an unknown model", async ({ clus
   await press(button(limits, "Find user"));
   await expect(limits).not.toContainText("no user");
   await expect(limits).toContainText("$4.00 spent");
+
+  await link(limits, /user ines/).click();
+  await expect(card(page, /^User ines/)).toContainText("$4.00");
+  await expect(card(page, /^Results/).locator("tbody tr")).toHaveText([/ines.*house-model.*\$4\.0000/]);
+  await page.goBack();
 
   await press(link(page, "Set price"));
   await expect(page.getByText("homemade-7b has no price.")).toBeVisible();

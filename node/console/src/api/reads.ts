@@ -10,6 +10,7 @@ export interface Action {
   tenant: string;
   agent: string;
   session: string;
+  user?: { id: string; verified: boolean } | null;
   kind: string;
   name: string;
   resource?: { type?: string; id?: string };

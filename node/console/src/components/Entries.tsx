@@ -1,9 +1,11 @@
-// The table of audit records, and links to the agents and sessions that appear in it.
+// The table of audit records, and links to the agents, users and sessions that appear in it.
+
+import type { ReactNode } from "react";
 import { Link } from "wouter";
 import type { Schemas } from "../api/client";
-import { actionOf } from "../api/reads";
-import { address } from "../lib/address";
-import { useTenant } from "../lib/caller";
+import { type Action, actionOf } from "../api/reads";
+import { address, type Params } from "../lib/address";
+import { useMay, useTenant } from "../lib/caller";
 import { COST_DECIMALS, count, money, number } from "../lib/format";
 import { Badge } from "./Badge";
 import { Table } from "./Table";
@@ -12,18 +14,53 @@ import { Time } from "./Time";
 
 type Named = { tenant?: string | null; agent?: string | null };
 
+/** The node's placeholders for a name that is absent or cannot be read. */
+const PLACEHOLDERS = ["(none)", "(other)", "(erased)", "(expired)", "(unavailable)"];
+
+/** Returns `true` if `name` can be looked up or searched for. */
+export function isName(name: string | null | undefined): name is string {
+  return !!name && !PLACEHOLDERS.includes(name);
+}
+
+/** Returns `false` if the id was redacted before it was stored, so that a search or hold would miss the user. */
+export function isUserId(id: string | undefined): id is string {
+  return isName(id) && !/\[[A-Z_]+[\]:]/.test(id);
+}
+
+/** Links a figure or a name to the records behind it. It is plain text if there is nothing to search for. */
+export function SearchLink({ filter, children }: { filter: Params | false; children: ReactNode }) {
+  const mayRead = useMay("read");
+  if (!filter || !mayRead || children === "0" || children === "–") return children;
+  return <Link href={address("/decisions", filter)}>{children}</Link>;
+}
+
+/** Links to a user's records. An agent could name anyone, so an unverified user is marked. */
+export function UserLink({ tenant, user }: Named & Pick<Action, "user">) {
+  if (!user) return null;
+  return (
+    <>
+      <SearchLink filter={isUserId(user.id) && { tenant, user: user.id }}>
+        <Text>{user.id}</Text>
+      </SearchLink>
+      {!user.verified && <span className="muted"> (unverified)</span>}
+    </>
+  );
+}
+
 /** Links to an agent's page. The agent's tenant is shown below the link unless a tenant is selected. */
 export function AgentLink({ tenant, agent }: Named) {
   const isTenantSelected = !!useTenant();
-  const isUnreadable = agent === "(erased)" || agent === "(expired)";
+  const mayRead = useMay("read");
   return (
     <>
-      {agent && tenant && !isUnreadable ? (
+      {mayRead && tenant && isName(agent) ? (
         <Link className="name" href={address("/agents/show", { tenant, agent })}>
           <Text>{agent}</Text>
         </Link>
       ) : (
-        <span className="muted">{agent ?? "–"}</span>
+        <span className="muted">
+          <Text>{agent ?? "–"}</Text>
+        </span>
       )}
       {!isTenantSelected && (
         <small className="name">
@@ -35,6 +72,7 @@ export function AgentLink({ tenant, agent }: Named) {
 }
 
 export function SessionLink({ tenant, agent, session }: Named & { session: string }) {
+  if (!useMay("read")) return <Text>{session}</Text>;
   return (
     <Link className="name" href={address("/sessions", { tenant, agent, session })}>
       <Text>{session}</Text>
@@ -45,6 +83,8 @@ export function SessionLink({ tenant, agent, session }: Named & { session: strin
 /** An audit record as a table row. Decisions in the live feed have the same shape. */
 export type EntryRow = Omit<Schemas["LiveDecision"], "verdict"> & {
   verdict: string;
+  user?: Action["user"];
+  session?: string;
   /** The tokens and money that the record charges or reserves, as text. */
   cost?: string;
   /** For a settlement, the id of the decision whose reservation it ends. */
@@ -125,6 +165,8 @@ export function rowOf(entry: Schemas["EntryView"]): EntryRow {
     at,
     tenant,
     agent,
+    user: actionOf(entry)?.user,
+    session: actionOf(entry)?.session,
     kind: entry.decision && actionOf(entry)?.kind,
     name: titleOf(entry),
     summary,
@@ -191,6 +233,20 @@ export function EntryTable({
       columns={[
         { title: "Time", kind: "tight", cell: (row) => <Time at={row.at} /> },
         !hideAgent && { title: "Agent", kind: "fifth", cell: (row) => <AgentLink {...row} /> },
+        rows.some((row) => row.user || row.session) && {
+          title: "User and session",
+          cell: ({ session, ...row }) =>
+            (row.user || session) && (
+              <>
+                <UserLink {...row} />
+                {session && (
+                  <small>
+                    <SessionLink {...row} session={session} />
+                  </small>
+                )}
+              </>
+            ),
+        },
         {
           title: "Verdict",
           kind: "tight",

@@ -8,6 +8,7 @@ import { RECENT_HOURS, timeLeft } from "../lib/forecast";
 import { amount, duration, isMoney, number, sentence } from "../lib/format";
 import { Checkbox } from "../pages/settings/shared";
 import { Badge } from "./Badge";
+import { isName, SearchLink } from "./Entries";
 import { ChangeButton, Input, NextStep, Select, submitted, TenantField, unacknowledged, type Values } from "./Form";
 import { Card, Notice } from "./Layout";
 import { Incomplete, Loaded } from "./Loaded";
@@ -182,7 +183,12 @@ function LimitTable({ rows, empty, meter }: { rows: Row[]; empty: string; meter:
 }
 
 function Meter({ limit, counter, recent }: Row & { recent?: Schemas["StatsView"] }) {
-  const scope = <Text>{describeCounter({ limit, counter })}</Text>;
+  const { user, agent, session } = counter?.key ?? {};
+  const scope = (
+    <SearchLink filter={[user, agent, session].some(isName) && { tenant: limit.tenant, user, agent, session }}>
+      <Text>{describeCounter({ limit, counter })}</Text>
+    </SearchLink>
+  );
   if (!counter)
     return (
       <>

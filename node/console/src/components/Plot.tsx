@@ -1,6 +1,8 @@
 // A stacked column chart over time. It uses plain HTML elements, so it inherits the page's width, colours and font.
-import { max, nice, range, sum, ticks } from "d3-array";
+import { groups, max, nice, range, sum, ticks } from "d3-array";
+import { Link } from "wouter";
 import type { Schemas } from "../api/client";
+import { address, type Params } from "../lib/address";
 import { compact, number } from "../lib/format";
 import type { Tone } from "./Badge";
 import type { Step } from "./Period";
@@ -14,6 +16,8 @@ export interface Series {
 export interface Column {
   label: string;
   values: number[] | null;
+  /** The page that lists the column's records. */
+  href?: string;
 }
 
 export const VERDICTS: Series[] = [
@@ -42,9 +46,8 @@ export function Plot({ title, series, columns, format }: PlotProps) {
   const labels = [0, 0.5, 1].map((share) => columns[Math.round(share * (columns.length - 1))]?.label);
   return (
     <figure className="plot">
-      <div
+      <figure
         className="plot-area"
-        role="img"
         aria-label={`${title}. ${highest ? `Highest at ${describe(highest)}` : "Values unknown"}.`}
       >
         {ticks(0, top, 2).map((tick) => (
@@ -52,21 +55,25 @@ export function Plot({ title, series, columns, format }: PlotProps) {
             <span>{(format ?? compact)(tick)}</span>
           </div>
         ))}
-        {columns.map((column) => (
-          <div key={column.label} className={column.values ? "column" : "column unknown"} title={describe(column)}>
-            {column.values?.map(
-              (value, at) =>
-                value > 0 && (
-                  <i
-                    key={series[at]?.name}
-                    className={series[at]?.tone}
-                    style={{ height: `${(100 * value) / top}%` }}
-                  />
-                ),
-            )}
-          </div>
-        ))}
-      </div>
+        {columns.map((column) => {
+          const bars = column.values?.map(
+            (value, at) =>
+              value > 0 && (
+                <i key={series[at]?.name} className={series[at]?.tone} style={{ height: `${(100 * value) / top}%` }} />
+              ),
+          );
+          const text = describe(column);
+          return column.href && column.values?.some(Boolean) ? (
+            <Link key={column.label} className="column" href={column.href} title={text} aria-label={text}>
+              {bars}
+            </Link>
+          ) : (
+            <div key={column.label} className={column.values ? "column" : "column unknown"} title={text}>
+              {bars}
+            </div>
+          );
+        })}
+      </figure>
       <div className="plot-axis" aria-hidden>
         {[...new Set(labels)].map((label) => (
           <span key={label}>{label}</span>
@@ -95,11 +102,13 @@ const LABELS: Record<Step, Intl.DateTimeFormatOptions> = {
 
 /**
  * Returns a column for every hour, day or month of the period until now, including the intervals that the node omits
- * because they have no records. The labels are in the response's time zone.
+ * because they have no records. The labels are in the response's time zone. Each column links to the records of
+ * its interval that match `filter`.
  */
 export function columnsOf(
   stats: Schemas["StatsView"],
   { step }: { step: Step },
+  filter: Params,
   values: (row?: Schemas["StatsRow"]) => number[],
 ): Column[] {
   const format = new Intl.DateTimeFormat("en-GB", { ...LABELS[step], timeZone: stats.timezone });
@@ -110,8 +119,11 @@ export function columnsOf(
 
   const end = Math.min(Date.parse(stats.to), Math.max(Date.now(), ...times) + 1);
   const hours = range(Date.parse(stats.from), end, HOUR_MS);
-  return [...new Set(hours.map(labelOf))].map((label) => {
+  return groups(hours, labelOf).map(([label, starts]) => {
+    const from = new Date(Math.min(...starts)).toISOString();
+    const to = new Date(Math.max(...starts) + HOUR_MS).toISOString();
+    const href = address("/decisions", { ...filter, from, to });
     const isUnknown = !rows.has(label) && !!stats.missing_partitions?.length;
-    return { label, values: isUnknown ? null : values(rows.get(label)) };
+    return { label, href, values: isUnknown ? null : values(rows.get(label)) };
   });
 }

@@ -1,6 +1,7 @@
 // Dialogs that place and lift holds (the kill switch). Both report whether the whole cluster acknowledged the change.
 import type { ReactNode } from "react";
 import { api, ok, type Schemas } from "../api/client";
+import { useHolds } from "../api/reads";
 import { useCaller, useMay } from "../lib/caller";
 import { count, sentence } from "../lib/format";
 import { ChangeButton, Input, Select, unacknowledged, type Values } from "./Form";
@@ -100,5 +101,17 @@ export function ReleaseButton({ scope, className }: { scope: Scope; className?: 
     >
       <Input label="Reason" name="reason" maxLength={256} hint="Recorded in the audit trail with your name." />
     </ChangeButton>
+  );
+}
+
+/** Offers to place a hold on `scope`, or to lift the hold that it has. */
+export function HoldButtons({ scope }: { scope: Extract<Scope, { scope: "user" | "session" }> }) {
+  const holds = useHolds(scope.tenant).data?.pages.flatMap((page) => page.holds) ?? [];
+  const own = holds.filter((hold) => hold.scope === scope.scope && describe(hold) === describe(scope));
+  return (
+    <>
+      {own.length > 0 && <ReleaseButton scope={scope} />}
+      {!own.some(({ effect }) => effect === "block") && <StopButton scope={scope} />}
+    </>
   );
 }

@@ -1,6 +1,7 @@
 // Tiles that show the key figures at the top of a page.
 import { Link } from "wouter";
 import type { Schemas } from "../api/client";
+import { address, type Params } from "../lib/address";
 import { money, number } from "../lib/format";
 import type { Tone } from "./Badge";
 import { isComplete } from "./Loaded";
@@ -39,19 +40,32 @@ export function Tile({ label, value, isLowerBound, tone, href }: TileProps) {
 /** Shows the number of decisions, the number of blocked actions and the spend in a period. */
 export function Totals({
   stats,
-  refusals,
-  spend,
+  filter,
+  spend = address("/decisions", filter),
 }: {
   stats: { data?: Schemas["StatsView"]; error: unknown };
-  refusals?: string;
+  /** The search that finds the records behind the totals. */
+  filter: Params;
+  /** The target of the tile for spend. The default is the search. */
   spend?: string;
 }) {
   const total = stats.error ? undefined : stats.data?.total;
   const isLowerBound = stats.data && !isComplete(stats.data);
   return (
     <>
-      <Tile label="Decisions" value={total?.decisions} isLowerBound={isLowerBound} />
-      <Tile label="Blocked" value={total?.blocked} isLowerBound={isLowerBound} tone="bad" href={refusals} />
+      <Tile
+        label="Decisions"
+        value={total?.decisions}
+        href={address("/decisions", { ...filter, kind: "decision" })}
+        isLowerBound={isLowerBound}
+      />
+      <Tile
+        label="Blocked"
+        value={total?.blocked}
+        isLowerBound={isLowerBound}
+        tone="bad"
+        href={address("/decisions", { ...filter, verdict: "block" })}
+      />
       <Tile label="Spent" value={total && money(total.spend)} isLowerBound={isLowerBound} href={spend} />
     </>
   );

@@ -1,7 +1,7 @@
 // Stores page state in the URL's query string, so that a view can be shared and survives a reload.
 import { useSearchParams } from "wouter";
 
-type Params = Record<string, string | null | undefined>;
+export type Params = Record<string, string | null | undefined>;
 
 /** Returns `path` with a query string built from `params`. Empty parameters are omitted. */
 export function address(path: string, params: Params = {}): string {

@@ -3,7 +3,7 @@ import { Link } from "wouter";
 import type { Schemas } from "../api/client";
 import { actionOf, useEntries, useHolds, useStats } from "../api/reads";
 import { Badge } from "../components/Badge";
-import { EntryTable, rowOf, SessionLink } from "../components/Entries";
+import { EntryTable, rowOf, SessionLink, UserLink } from "../components/Entries";
 import { Card, Notice, Page } from "../components/Layout";
 import { Limits } from "../components/Limits";
 import { Failure, Incomplete, isComplete, Loaded } from "../components/Loaded";
@@ -54,7 +54,7 @@ export function Agent() {
       {state.data?.known === false && <Notice tone="warn">No actions have been recorded for this agent.</Notice>}
       <ActiveHolds tenant={tenant} agent={agent} />
       <div className="tiles">
-        <Totals stats={stats} />
+        <Totals stats={stats} filter={{ tenant, agent, from: period.from }} />
         <Tile
           label="Risk score"
           value={state.data && !state.error ? `${state.data.risk} (${state.data.tier})` : undefined}
@@ -178,6 +178,7 @@ function Sessions({ entries, isComplete }: { entries: Schemas["EntryView"][]; is
       empty={`No sessions in the last ${RECENT} records.`}
       columns={[
         { title: "Session", cell: (action) => <SessionLink {...action} /> },
+        newest.some(({ user }) => user) && { title: "User", cell: (action) => <UserLink {...action} /> },
         { title: "Last action", kind: "tight", cell: ({ at }) => <Relative at={at} /> },
       ]}
     />

@@ -4,13 +4,13 @@ import { useState } from "react";
 import { api, ok, type Schemas, useRead } from "../api/client";
 import { useStats } from "../api/reads";
 import { Badge } from "../components/Badge";
-import { AgentLink } from "../components/Entries";
+import { AgentLink, isName, SearchLink } from "../components/Entries";
 import { Input, Select } from "../components/Form";
 import { Card, Page } from "../components/Layout";
 import { Incomplete, isComplete, Loaded } from "../components/Loaded";
 import { PeriodPicker, usePeriod } from "../components/Period";
 import { Table } from "../components/Table";
-import { useParam } from "../lib/address";
+import { type Params, useParam } from "../lib/address";
 import { useTenant } from "../lib/caller";
 import { money, number } from "../lib/format";
 
@@ -24,9 +24,6 @@ const SORTS: [Schemas["StatsSort"], string][] = [
 const SHOWN = 25;
 /** Number of rows that the name filter searches, which is the maximum that the node returns. */
 const SEARCHED = 1_000;
-
-/** The names that the node gives to agents whose name it cannot read. They have no status to request. */
-const PLACEHOLDERS = ["(erased)", "(expired)", "(unavailable)"];
 
 export function useAgent(tenant: string, agent: string, every?: number) {
   return useRead(
@@ -45,6 +42,9 @@ export function Agents() {
   ];
   const [sort, title] = SORTS.find(([sort]) => sort === given) ?? (["blocked", "Most blocked"] as const);
   const stats = useStats({ tenant, from: period.from, by: "agent", sort, limit: search ? SEARCHED : SHOWN });
+  const figure = ({ tenant, agent }: Schemas["StatsRow"], text: string, filter: Params = {}) => (
+    <SearchLink filter={isName(agent) && { tenant, agent, from: period.from, ...filter }}>{text}</SearchLink>
+  );
   return (
     <Page
       title="Agents"
@@ -80,13 +80,24 @@ export function Agents() {
                     { title: "Agent", kind: "wide", cell: (row) => <AgentLink {...row} /> },
                     {
                       title: "Status",
-                      cell: ({ tenant, agent }) =>
-                        tenant && agent && !PLACEHOLDERS.includes(agent) && <State tenant={tenant} agent={agent} />,
+                      cell: ({ tenant, agent }) => tenant && isName(agent) && <State tenant={tenant} agent={agent} />,
                     },
-                    { title: "Blocked", kind: "number", cell: (row) => <strong>{number(row.blocked)}</strong> },
-                    { title: "Escalated", kind: "number", cell: (row) => number(row.escalated) },
-                    { title: "Decisions", kind: "number", cell: (row) => number(row.decisions) },
-                    { title: "Spent", kind: "number", cell: (row) => money(row.spend) },
+                    {
+                      title: "Blocked",
+                      kind: "number",
+                      cell: (row) => <strong>{figure(row, number(row.blocked), { verdict: "block" })}</strong>,
+                    },
+                    {
+                      title: "Escalated",
+                      kind: "number",
+                      cell: (row) => figure(row, number(row.escalated), { verdict: "escalate" }),
+                    },
+                    {
+                      title: "Decisions",
+                      kind: "number",
+                      cell: (row) => figure(row, number(row.decisions), { kind: "decision" }),
+                    },
+                    { title: "Spent", kind: "number", cell: (row) => figure(row, money(row.spend)) },
                   ]}
                 />
                 {(stats.more || rows.length > SHOWN) && (

@@ -5,7 +5,7 @@ import { api, exact, ok, type Schemas, useRead } from "../api/client";
 import { actionOf } from "../api/reads";
 import { ActionCard, WhyCard } from "../components/Action";
 import { Badge } from "../components/Badge";
-import { AgentLink, costOf, meaningOf, rowOf, SessionLink, titleOf } from "../components/Entries";
+import { AgentLink, costOf, meaningOf, rowOf, SessionLink, titleOf, UserLink } from "../components/Entries";
 import { Card, Facts, Page } from "../components/Layout";
 import { Loaded } from "../components/Loaded";
 import { Text } from "../components/Text";
@@ -112,6 +112,7 @@ function Summary({ entry }: { entry: Schemas["EntryView"] }) {
         {[
           ["Time", <Time key="time" at={details.at ?? entry.at_ns} full />],
           ["Agent", details.agent && <AgentLink {...details} />],
+          ["User", action?.user && <UserLink {...action} />],
           ["Session", action?.session && <SessionLink {...action} />],
           ["Risk score", decision && `${decision.risk.score} of 1,000 (${decision.risk.tier})`],
           ["Reserved", amounts(details.reserved)],

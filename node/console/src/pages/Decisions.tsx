@@ -1,20 +1,27 @@
 // The search page for the audit trail. The filters are stored in the URL, so that a search can be shared.
 import { Download } from "lucide-react";
 import { useState } from "react";
-import { Link, useLocation, useSearch } from "wouter";
-import { useChange } from "../api/client";
-import { type EntryQuery, readCsv, useEntries } from "../api/reads";
-import { EntryTable, KIND_OPTIONS, rowOf } from "../components/Entries";
+import { Link, Redirect, useLocation, useSearch } from "wouter";
+import { api, ok, queries, useChange, useRead } from "../api/client";
+import { type EntryQuery, readCsv, useEntries, useTenants } from "../api/reads";
+import { EntryTable, KIND_OPTIONS, rowOf, SearchLink } from "../components/Entries";
 import { Input, Select, submitted, TenantField, type Values } from "../components/Form";
 import { Card, Page } from "../components/Layout";
 import { Failure, Incomplete, isComplete, Loaded, More } from "../components/Loaded";
+import { hoursAgo } from "../components/Period";
+import { HoldButtons } from "../components/Stop";
+import { Text, visible } from "../components/Text";
+import { Totals } from "../components/Tiles";
 import { ZONE } from "../components/Time";
-import { address } from "../lib/address";
+import { address, type Params } from "../lib/address";
 import { useTenant } from "../lib/caller";
 import { download } from "../lib/download";
 import { number } from "../lib/format";
+import { Checkbox } from "./settings/shared";
 
-const NAMES = ["tenant", "agent", "session", "tool", "verdict", "rule", "kind", "text"] as const;
+const NAMES = ["tenant", "agent", "user", "session", "tool", "verdict", "rule", "kind", "text", "estimated"] as const;
+/** The filters that the node accepts only together with a tenant. */
+const TENANT_NAMES = ["agent", "user", "session", "tool", "text"];
 const TIMES = ["from", "to"] as const;
 const VERDICTS = [["", "Any"], "allow", "restrict", "escalate", "block", "terminate"] as const;
 
@@ -32,8 +39,8 @@ export function Decisions() {
   const given = Object.fromEntries([...NAMES, ...TIMES].map((name) => [name, params.get(name) || undefined]));
   // Costs are in settlements and charges, so the default search and its export include every type of record.
   const query = { ...given, tenant } as EntryQuery;
-  const mayOmitCosts = NAMES.some((name) => given[name] && name !== "tenant" && name !== "agent");
-  const entries = useEntries(query);
+  const mayOmitCosts = NAMES.some((name) => given[name] && !["tenant", "agent", "user"].includes(name));
+  const needsTenant = !tenant && TENANT_NAMES.some((name) => given[name]);
   function find(values: Values) {
     const times = TIMES.map((name) => [name, values(name) && new Date(values(name)).toISOString()]);
     const id = /^\d+\.\d+\.\d+$/.exec(values("text"))?.[0];
@@ -42,7 +49,7 @@ export function Decisions() {
         ? `/decisions/${id}`
         : address("/decisions", Object.fromEntries([...NAMES.map((name) => [name, values(name)]), ...times])),
     );
-    if (!id) entries.refetch();
+    if (!id) queries.invalidateQueries({ queryKey: ["entries"] });
   }
   const text = (name: (typeof NAMES)[number], label: string) => (
     <Input label={label} name={name} defaultValue={given[name]} />
@@ -57,6 +64,7 @@ export function Decisions() {
         <div className="form-grid">
           <TenantField all="All tenants" />
           {text("agent", "Agent")}
+          {text("user", "User")}
           {text("tool", "Tool or model")}
           <Select label="Verdict" name="verdict" options={VERDICTS} defaultValue={given.verdict} />
           {text("rule", "Rule")}
@@ -80,6 +88,11 @@ export function Decisions() {
             <Input label={`To (${ZONE})`} name="to" type="datetime-local" defaultValue={local(params.get("to"))} />
           </div>
         </div>
+        <div className="row checks">
+          <Checkbox name="estimated" value="true" defaultChecked={given.estimated === "true"}>
+            Only estimated charges
+          </Checkbox>
+        </div>
         <div className="row">
           <button type="submit" className="primary">
             Search
@@ -87,26 +100,70 @@ export function Decisions() {
           <Link className="button" href={address("/decisions", { tenant })}>
             Clear
           </Link>
-          {!tenant && <small>Select a tenant to search by agent, tool, session or text.</small>}
-          {mayOmitCosts && <small>To export complete costs, filter only by tenant, agent and time.</small>}
+          {!tenant && <small>Select a tenant to search by agent, user, tool, session or text.</small>}
+          {mayOmitCosts && <small>To export complete costs, filter only by tenant, agent, user and time.</small>}
         </div>
       </form>
+      {tenant && given.user && <UserCard tenant={tenant} user={given.user} />}
       <Card title="Results, newest first">
-        <Loaded from={entries}>
-          {({ pages }) => (
-            <>
-              <Incomplete of={pages} />
-              <EntryTable
-                rows={pages.flatMap((page) => page.entries.map(rowOf))}
-                isComplete={isComplete(...pages) && !entries.hasNextPage}
-                empty="No matching records."
-              />
-              <More of={entries} />
-            </>
-          )}
-        </Loaded>
+        {needsTenant ? <TenantChoice filter={given} /> : <Results query={query} />}
       </Card>
     </Page>
+  );
+}
+
+function UserCard({ tenant, user }: { tenant: string; user: string }) {
+  const query = { tenant, user, from: hoursAgo(30 * 24) };
+  // The node computes these totals from the user's records, which is too costly to poll.
+  const stats = useRead(["stats", query], () => ok(api.GET("/v1/stats", { params: { query } })), { every: false });
+  return (
+    <Card
+      title={`User ${visible(user)}, last 30 days`}
+      actions={<HoldButtons scope={{ scope: "user", tenant, user }} />}
+    >
+      <Failure error={stats.error} />
+      <div className="tiles">
+        <Totals stats={stats} filter={query} />
+      </div>
+    </Card>
+  );
+}
+
+/** Offers the search in each tenant. A figure that covers all tenants, such as a model's spend, links here. */
+function TenantChoice({ filter }: { filter: Params }) {
+  const tenants = useTenants().data ?? [];
+  if (tenants.length === 1)
+    return <Redirect replace to={address("/decisions", { ...filter, tenant: tenants[0]?.tenant })} />;
+  return (
+    <>
+      <p>This search covers one tenant at a time. Select a tenant.</p>
+      <div className="row checks">
+        {tenants.slice(0, 20).map(({ tenant }) => (
+          <SearchLink key={tenant} filter={{ ...filter, tenant }}>
+            <Text>{tenant}</Text>
+          </SearchLink>
+        ))}
+      </div>
+    </>
+  );
+}
+
+function Results({ query }: { query: EntryQuery }) {
+  const entries = useEntries(query);
+  return (
+    <Loaded from={entries}>
+      {({ pages }) => (
+        <>
+          <Incomplete of={pages} />
+          <EntryTable
+            rows={pages.flatMap((page) => page.entries.map(rowOf))}
+            isComplete={isComplete(...pages) && !entries.hasNextPage}
+            empty="No matching records."
+          />
+          <More of={entries} />
+        </>
+      )}
+    </Loaded>
   );
 }
 

@@ -3,7 +3,7 @@ import { useState } from "react";
 import type { Schemas } from "../api/client";
 import { useHolds } from "../api/reads";
 import { Badge } from "../components/Badge";
-import { AgentLink } from "../components/Entries";
+import { AgentLink, isName, SearchLink } from "../components/Entries";
 import { ChangeButton, Input, Select, TenantField, type Values } from "../components/Form";
 import { Card, Notice, Page } from "../components/Layout";
 import { Incomplete, isComplete, Loaded, More } from "../components/Loaded";
@@ -11,6 +11,7 @@ import { describe, HoldFields, placeHold, ReleaseButton, scopeOf } from "../comp
 import { Table } from "../components/Table";
 import { Text } from "../components/Text";
 import { Relative } from "../components/Time";
+import type { Params } from "../lib/address";
 import { useCaller, useMay, useTenant } from "../lib/caller";
 import { count } from "../lib/format";
 
@@ -18,6 +19,7 @@ type ActiveHold = Schemas["ActiveHoldView"];
 
 const SCOPES = [
   ["agent", "One agent"],
+  ["user", "One user"],
   ["session", "One session"],
   ["tool", "All calls to a tool"],
   ["cohort", "A cohort of agents"],
@@ -59,7 +61,7 @@ export function Holds() {
               <Incomplete of={pages} />
               <Table
                 rows={pages.flatMap((page) => page.holds)}
-                rowKey={(hold) => JSON.stringify([scopeOf(hold), hold.revision])}
+                rowKey={(hold) => JSON.stringify([scopeOf(hold), hold.revision, hold.since_ns])}
                 isComplete={isComplete(...pages)}
                 empty="No active holds."
                 columns={[
@@ -70,7 +72,9 @@ export function Holds() {
                         <AgentLink {...hold} />
                       ) : (
                         <>
-                          <Text>{describe(hold)}</Text>
+                          <SearchLink filter={searchOf(hold)}>
+                            <Text>{describe(hold)}</Text>
+                          </SearchLink>
                           {"tenant" in hold && hold.scope !== "tenant" && (
                             <small>
                               <Text>{hold.tenant}</Text>
@@ -111,6 +115,12 @@ export function Holds() {
   );
 }
 
+/** Returns the search for the records of a user or session that is on hold. */
+function searchOf(hold: ActiveHold): Params | false {
+  if (hold.scope === "user") return isName(hold.user) && { tenant: hold.tenant, user: hold.user };
+  return hold.scope === "session" && isName(hold.session) && { tenant: hold.tenant, session: hold.session };
+}
+
 function Reason({ reason, body_state, approvals_needed, awaiting }: ActiveHold) {
   return (
     <>
@@ -134,7 +144,11 @@ function ScopeFields() {
       />
       {scope !== "all" && <TenantField all={scope === "region" ? "All tenants" : undefined} />}
       {scope !== "all" && scope !== "tenant" && (
-        <Input label={`${scope.charAt(0).toUpperCase()}${scope.slice(1)} name`} name="name" required />
+        <Input
+          label={`${scope.charAt(0).toUpperCase()}${scope.slice(1)} ${scope === "user" ? "id" : "name"}`}
+          name="name"
+          required
+        />
       )}
     </>
   );

@@ -49,7 +49,7 @@ export function Overview() {
         <Tile label="Active holds" href={address("/holds", { tenant })} {...listed(holds, (page) => page.holds)} />
         <Totals
           stats={stats}
-          refusals={address("/agents", { tenant, period: period.name })}
+          filter={{ tenant, from: period.from }}
           spend={address("/spend", { tenant, period: period.name })}
         />
       </div>
@@ -73,7 +73,7 @@ export function Overview() {
                   <Plot
                     title="Decisions"
                     series={VERDICTS}
-                    columns={columnsOf(stats, period, (row) =>
+                    columns={columnsOf(stats, period, { tenant, kind: "decision" }, (row) =>
                       row ? [row.allowed, row.escalated, row.blocked] : [0, 0, 0],
                     )}
                   />

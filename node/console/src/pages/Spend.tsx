@@ -5,7 +5,7 @@ import { Link } from "wouter";
 import type { Schemas } from "../api/client";
 import { readCsv, useStats } from "../api/reads";
 import { AdjustButton } from "../components/Adjust";
-import { AgentLink } from "../components/Entries";
+import { AgentLink, isName, SearchLink } from "../components/Entries";
 import { Card, Empty, Notice, Page } from "../components/Layout";
 import { Limits, useRecentSpend } from "../components/Limits";
 import { Failure, Incomplete, isComplete, Loaded } from "../components/Loaded";
@@ -14,7 +14,7 @@ import { columnsOf, Plot } from "../components/Plot";
 import { Table } from "../components/Table";
 import { Text } from "../components/Text";
 import { Tile } from "../components/Tiles";
-import { address } from "../lib/address";
+import { address, type Params } from "../lib/address";
 import { useMay, useTenant } from "../lib/caller";
 import { download } from "../lib/download";
 import { monthForecast } from "../lib/forecast";
@@ -36,6 +36,8 @@ export function Spend() {
   const recent = useRecentSpend(tenant).data;
   const known = stats.error ? undefined : stats.data;
   const isLowerBound = known && !isComplete(known);
+  const search = (filter: Params = {}) =>
+    known && address("/decisions", { tenant, from: known.from, to: known.to, ...filter });
   return (
     <Page
       title="Spend and limits"
@@ -44,7 +46,7 @@ export function Spend() {
     >
       {models.data && <Unpriced stats={models.data} tenant={tenant} />}
       <div className="tiles">
-        <Tile label="Spent" value={known && money(known.total.spend)} isLowerBound={isLowerBound} />
+        <Tile label="Spent" href={search()} value={known && money(known.total.spend)} isLowerBound={isLowerBound} />
         {period.name === "this-month" && (
           <Tile
             label="Forecast for the month"
@@ -53,11 +55,13 @@ export function Spend() {
         )}
         <Tile
           label="Estimated charges"
+          href={search({ estimated: "true" })}
           value={known && money(known.total.spend_estimated ?? {})}
           isLowerBound={isLowerBound}
         />
         <Tile
           label="Tokens"
+          href={search()}
           value={known && (known.total.spend.tokens ? compact(known.total.spend.tokens) : 0)}
           isLowerBound={isLowerBound}
         />
@@ -133,7 +137,7 @@ function History({ stats, period, tenant }: { stats: StatsRead; period: BillingP
                   title="Spend"
                   series={[{ name: "Spent", tone: "note" }]}
                   format={(value) => amount(value, unit, chartDecimals(stats, unit))}
-                  columns={columnsOf(stats, period, (row) => [row?.spend[unit] ?? 0])}
+                  columns={columnsOf(stats, period, { tenant }, (row) => [row?.spend[unit] ?? 0])}
                 />
               ))}
               <small>
@@ -159,6 +163,7 @@ function describeRange({ from, to, timezone }: Stats): string {
 }
 
 function Ranking({ by, from }: { by: "agent" | "model"; from: StatsRead }) {
+  const tenant = useTenant();
   const [isExpanded, setExpanded] = useState(false);
   return (
     <Card title={`Spend by ${by}`}>
@@ -167,6 +172,13 @@ function Ranking({ by, from }: { by: "agent" | "model"; from: StatsRead }) {
           const rows = stats.rows
             .map((row, rank) => ({ ...row, rank }))
             .filter((row) => row.spend.tokens || money(row.spend) !== "–");
+          const filterOf = (row: Schemas["StatsRow"]) =>
+            isName(row[by]) && {
+              tenant: row.tenant ?? tenant,
+              [by === "model" ? "tool" : by]: row[by],
+              from: stats.from,
+              to: stats.to,
+            };
           return (
             <>
               <Incomplete of={[stats]} />
@@ -178,9 +190,17 @@ function Ranking({ by, from }: { by: "agent" | "model"; from: StatsRead }) {
                 columns={[
                   by === "agent"
                     ? { title: "Agent", kind: "wide", cell: (row) => <AgentLink {...row} /> }
-                    : { title: "Model", kind: "wide", cell: (row) => <Text>{row.model || "(no model)"}</Text> },
+                    : {
+                        title: "Model",
+                        kind: "wide",
+                        cell: (row) => (
+                          <SearchLink filter={filterOf(row)}>
+                            <Text>{row.model || "(no model)"}</Text>
+                          </SearchLink>
+                        ),
+                      },
                   { title: "Tokens", kind: "number", cell: (row) => number(row.spend.tokens ?? 0) },
-                  { title: "Spent", kind: "number", cell: (row) => <Spent {...row} /> },
+                  { title: "Spent", kind: "number", cell: (row) => <Spent {...row} filter={filterOf(row)} /> },
                 ]}
               />
               {!isExpanded && rows.length > RANKED && (
@@ -199,11 +219,23 @@ function Ranking({ by, from }: { by: "agent" | "model"; from: StatsRead }) {
   );
 }
 
-function Spent({ spend, spend_estimated = {}, unpriced_tokens }: Schemas["StatsRow"]) {
+/** The search cannot filter settlements by model, so a model's estimated amount links to all estimated charges. */
+function Spent({
+  spend,
+  spend_estimated = {},
+  unpriced_tokens,
+  filter,
+}: Schemas["StatsRow"] & { filter: Params | false }) {
   return (
     <>
-      {money(spend)}
-      {money(spend_estimated) !== "–" && <small>{money(spend_estimated)} estimated</small>}
+      <SearchLink filter={filter}>{money(spend)}</SearchLink>
+      {money(spend_estimated) !== "–" && (
+        <small>
+          <SearchLink filter={filter && { ...filter, tool: undefined, estimated: "true" }}>
+            {money(spend_estimated)} estimated
+          </SearchLink>
+        </small>
+      )}
       {!!unpriced_tokens && <small>{count(unpriced_tokens, "unpriced token")}</small>}
     </>
   );
