@@ -1,12 +1,12 @@
 // Identifies the logged-in user and renders the page that matches the URL.
 import { Component, lazy, type ReactNode, Suspense } from "react";
-import { Link, Route, Switch, useLocation } from "wouter";
+import { Link, Redirect, Route, Switch, useLocation } from "wouter";
 import { api, ok, useRead } from "./api/client";
 import { Dialogs } from "./components/Form";
 import { Notice, Page } from "./components/Layout";
 import { Failure, Loaded } from "./components/Loaded";
 import { Frame, TenantFilter } from "./Frame";
-import { CallerContext } from "./lib/caller";
+import { CallerContext, useMay } from "./lib/caller";
 import { Agent } from "./pages/Agent";
 import { Agents } from "./pages/Agents";
 import { Approval } from "./pages/Approval";
@@ -35,7 +35,7 @@ export function App() {
         <Failure error={caller.error} />
       </main>
     );
-  if (!caller.data.permissions.includes("read")) return <Login />;
+  if (!caller.data.permissions.includes("review")) return <Login />;
   return (
     <CallerContext value={caller.data}>
       <Dialogs>
@@ -58,11 +58,13 @@ export function App() {
  * the node serves the console only at the paths listed there.
  */
 function Pages() {
+  const mayRead = useMay("read");
   return (
     <Switch>
-      <Route path="/" component={Overview} />
       <Route path="/approvals" component={Approvals} />
       <Route path="/approvals/:id" component={Approval} />
+      {!mayRead && <Redirect replace to="/approvals" />}
+      <Route path="/" component={Overview} />
       <Route path="/agents" component={Agents} />
       <Route path="/agents/show" component={Agent} />
       <Route path="/sessions" component={Session} />

@@ -24,7 +24,7 @@ import { Notice } from "./components/Layout";
 import { Failure, isComplete } from "./components/Loaded";
 import { Text } from "./components/Text";
 import { address } from "./lib/address";
-import { FilterContext, useCaller, useTenant, useTenantFilter } from "./lib/caller";
+import { FilterContext, useCaller, useMay, useTenant, useTenantFilter } from "./lib/caller";
 import { sentence } from "./lib/format";
 
 const SECTIONS = [
@@ -59,6 +59,7 @@ export function TenantFilter({ children }: { children: ReactNode }) {
 export function Frame({ children }: { children: ReactNode }) {
   const [[path], tenant, [isOpen, setOpen]] = [useLocation(), useTenantFilter(), useState(false)];
   const [main, shown] = [useRef<HTMLElement>(null), useRef(path)];
+  const mayRead = useMay("read");
   useEffect(() => {
     if (shown.current === path) return;
     // After navigation, scroll to the top and move the focus there, for keyboard and screen reader users.
@@ -81,9 +82,9 @@ export function Frame({ children }: { children: ReactNode }) {
           Menu
         </button>
         <div className="menu">
-          <TenantPicker />
+          {mayRead && <TenantPicker />}
           <nav aria-label="Pages">
-            {SECTIONS.map(([href, label, Icon]) => (
+            {SECTIONS.filter(([href]) => mayRead || href === "/approvals").map(([href, label, Icon]) => (
               <Link
                 key={href}
                 href={address(href, { tenant })}
@@ -96,14 +97,16 @@ export function Frame({ children }: { children: ReactNode }) {
               </Link>
             ))}
             <hr />
-            <Link
-              href={address("/connect", { tenant })}
-              aria-current={path === "/connect" ? "page" : undefined}
-              onClick={() => setOpen(false)}
-            >
-              <Plug aria-hidden size={17} />
-              Connect an agent
-            </Link>
+            {mayRead && (
+              <Link
+                href={address("/connect", { tenant })}
+                aria-current={path === "/connect" ? "page" : undefined}
+                onClick={() => setOpen(false)}
+              >
+                <Plug aria-hidden size={17} />
+                Connect an agent
+              </Link>
+            )}
             <a href="/docs">
               <BookOpen aria-hidden size={17} />
               Documentation
@@ -113,7 +116,7 @@ export function Frame({ children }: { children: ReactNode }) {
         </div>
       </header>
       <main id="main" ref={main} tabIndex={-1}>
-        <Outage />
+        {mayRead && <Outage />}
         {children}
       </main>
     </div>

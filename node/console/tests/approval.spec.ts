@@ -1,6 +1,6 @@
 // Tests the approval flow: a webhook announces an escalated action, and an approver approves it on a phone.
-import { NODES } from "./support/cluster";
-import { button, card, enter, exportRows, link, press } from "./support/person";
+import { KEEP_CONTENT, NODES } from "./support/cluster";
+import { button, card, enter, exportRows, link, logIn, press } from "./support/person";
 import { startIssuer, startReceiver } from "./support/servers";
 import { expect, PHONE, test } from "./support/test";
 
@@ -69,4 +69,57 @@ test("an approver follows a webhook's link, logs in with OIDC, and approves the 
   });
   expect(JSON.parse(answer?.arguments ?? "")).toEqual({ to: "Ruritania", amount: 900 });
   expect(others).toEqual([]);
+});
+
+test("an approver sees only the queue, filters it, and learns which answers of a batch failed", async ({
+  cluster,
+  page,
+}) => {
+  const { act } = await cluster.tenant("airline", KEEP_CONTENT);
+  const scope = (user: string) => ({ session: `chat-${user}`, context: { user } });
+  const wire = (user: string) => act("support", "wire", { amount: 120, currency: "EUR" }, scope(user));
+  await act(
+    "support",
+    "user",
+    { from: "user", content: "My flight was cancelled." },
+    { ...scope("ben"), kind: "observation" },
+  );
+  for (const user of ["ben", "amy"]) await wire(user);
+  const contested = await wire("cem");
+  await Promise.all(Array.from({ length: 23 }, (_, at) => wire(`customer-${at}`)));
+  const refused: string[] = [];
+  page.on("response", (response) => {
+    if (response.status() === 403 && response.request().method() === "GET") refused.push(response.url());
+  });
+
+  await logIn(page, `${cluster.url()}/spend`, await cluster.key("amy", "approver", "airline"));
+  await expect(page.getByLabel("Pages").locator("a")).toHaveText([/^Approvals/, "Documentation"]);
+  const rows = card(page, "Pending").getByRole("listitem");
+  await expect(rows).toHaveCount(25);
+  expect(await page.evaluate(() => document.documentElement.scrollHeight)).toBeLessThan(3_000);
+  await link(page, "Next page").click();
+  await expect(rows).toHaveCount(1);
+
+  await page.getByText("Filters").click();
+  await page.getByLabel("User").fill("ben");
+  await press(button(page, "Apply"));
+  await expect(rows).toHaveText([/120\.00 EUR.*ben My flight was cancelled/]);
+  await press(link(rows, "wire"));
+  await expect(card(page, "User's request")).toContainText("My flight was cancelled.");
+  await expect(card(page, "Why approval is required")).toContainText("a person confirms every wire");
+  await press(link(page, "← Approvals"));
+
+  await page.getByLabel("Select page").check();
+  await press(button(page, "Approve 25"));
+  const other = await cluster.key("otto", "approver", "airline");
+  await cluster.call(`/v1/approvals/${contested.decision_id}/deny`, { approver: "otto" }, other);
+  const dialog = page.getByRole("dialog");
+  await press(button(dialog, "Approve now"));
+  await expect(dialog).toContainText("Approved 23 of 25 requests.");
+  // Amy may not approve her own request, and Otto answered Cem's first.
+  await expect(dialog.getByRole("listitem")).toHaveText([/for amy/, /for cem/]);
+  await press(button(dialog, "Done"));
+  await expect(rows).toHaveCount(2);
+  expect(await wire("ben")).toMatchObject({ allowed: true });
+  expect(refused).toEqual([]);
 });

@@ -11,7 +11,7 @@ test("an approver can tell two transfers apart, however long their arguments are
   await guild.act("payer", "wire", { memo, iban: "NL91ABNA0417164300", amount: 4_250, currency: "EUR" });
   await logIn(page, `${cluster.url()}/approvals`, await cluster.key("gus", "operator", "guild"));
 
-  const rows = card(page, "Pending").getByRole("row");
+  const rows = card(page, "Pending").getByRole("listitem");
   await expect(rows.filter({ hasText: "5432" })).toContainText("75.00 EUR");
   await press(link(rows.filter({ hasText: "4300" }), "wire"));
   const summary = card(page, "Review").getByRole("region", { name: "Summary" });

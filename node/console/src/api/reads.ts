@@ -1,8 +1,11 @@
 // API queries that are used by several pages.
+
+import { useMay } from "../lib/caller";
 import { api, exact, ok, type Schemas, usePages, useRead } from "./client";
 import type { operations } from "./schema";
 
 export type StatsQuery = NonNullable<operations["getStats"]["parameters"]["query"]>;
+export type ApprovalQuery = NonNullable<operations["listApprovals"]["parameters"]["query"]>;
 export type EntryQuery = NonNullable<operations["listEntries"]["parameters"]["query"]>;
 
 /** An action as it is stored in the audit trail. */
@@ -28,19 +31,40 @@ export function useStatus() {
 }
 
 export function useTenants() {
-  return useRead(["tenants"], () => ok(api.GET("/v1/tenants")), { every: 10_000 });
+  const enabled = useMay("read");
+  return useRead(["tenants"], () => ok(api.GET("/v1/tenants")), { every: 10_000, enabled });
 }
 
 export function useStats(query: StatsQuery) {
   return useRead(["stats", query], () => ok(api.GET("/v1/stats", { params: { query } })), { every: 10_000 });
 }
 
-export function useApprovals(tenant: string | undefined, state: Schemas["ApprovalState"] = "pending") {
-  const read = (cursor?: string) =>
+/** Queries approvals. A filter can leave a page empty although more follow, so up to 20 empty pages are skipped. */
+export function useApprovals(
+  tenant: string | undefined,
+  state: Schemas["ApprovalState"] = "pending",
+  filter: ApprovalQuery = {},
+) {
+  const query = { tenant, state, limit: 100, ...filter };
+  const readPage = (cursor: ApprovalQuery["cursor"]) =>
     exact<Schemas["ApprovalList"]>(
-      api.GET("/v1/approvals", { params: { query: { tenant, state, cursor, limit: 100 } }, parseAs: "text" }),
+      api.GET("/v1/approvals", { params: { query: { ...query, cursor } }, parseAs: "text" }),
     );
-  return usePages(["approvals", tenant, state], read, (page) => page.cursor);
+  async function read(cursor = filter.cursor) {
+    let page = await readPage(cursor);
+    for (let skipped = 0; page.approvals.length === 0 && page.cursor && skipped < 20; skipped += 1) {
+      if (page.missing_partitions?.length) break;
+      page = await readPage(page.cursor);
+    }
+    return page;
+  }
+  return usePages(["approvals", query], read, (page) => page.cursor);
+}
+
+export function readApproval(id: string) {
+  return exact<Schemas["ApprovalView"]>(
+    api.GET("/v1/approvals/{decision_id}", { params: { path: { decision_id: id } }, parseAs: "text" }),
+  );
 }
 
 export function readChannels(tenant: string | undefined) {

@@ -6,7 +6,7 @@ import { Link } from "wouter";
 import { api, exact, type Schemas, useChange, useRead } from "../api/client";
 import { type Action, actionOf } from "../api/reads";
 import { address } from "../lib/address";
-import { useTenant } from "../lib/caller";
+import { useMay, useTenant } from "../lib/caller";
 import { count, sentence } from "../lib/format";
 import { Badge, toneOf } from "./Badge";
 import { withoutPrefix } from "./Entries";
@@ -80,6 +80,7 @@ interface ActionCardProps {
 
 /** Shows the action in the audit record `id`. The user can reveal masked values, and the node audits that access. */
 export function ActionCard({ id, title, action: masked, summary }: ActionCardProps) {
+  const mayRead = useMay("read");
   const reveal = useChange(() =>
     exact<Schemas["EntryView"]>(
       api.POST("/v1/audit/entries/{decision_id}/reveal", { params: { path: { decision_id: id } }, parseAs: "text" }),
@@ -95,7 +96,7 @@ export function ActionCard({ id, title, action: masked, summary }: ActionCardPro
   const args = stringify(action.args) ?? "";
   const shown = summary && (reveal.data?.details?.summary ?? summary);
   const isMasked = MASK.test(JSON.stringify([action.args, action.context, action.resource]));
-  const button = isMasked && !reveal.data && (
+  const button = mayRead && isMasked && !reveal.data && (
     <button type="button" className="small" onClick={() => reveal.mutate(undefined)}>
       <Eye aria-hidden size={15} />
       Reveal
@@ -129,6 +130,7 @@ export function ActionCard({ id, title, action: masked, summary }: ActionCardPro
         <small>Content that an agent reads is stored only if it was withheld from the agent.</small>
       )}
       {button && <small>Personal data is masked. Revealing it is recorded in the audit trail.</small>}
+      {isMasked && !mayRead && <small>Personal data is masked. An operator can reveal it.</small>}
       {reveal.data && (
         <Notice tone="note">
           Your access to this data was recorded in the audit trail.
@@ -157,11 +159,12 @@ function useExplanation(id: string) {
 /** Warns that an action's target came from untrusted content, and links to the audit record of that content. */
 export function Source({ source }: { source: Schemas["TaintSource"] }) {
   const tenant = useTenant();
+  const mayRead = useMay("read");
   return (
     <Notice tone="warn">
       <strong>Possible prompt injection:</strong> the target did not come from the user, but from{" "}
       <Text>{source.summary?.text ?? "untrusted content"}</Text>.{" "}
-      <Link href={address(`/decisions/${source.entry}`, { tenant })}>View the source</Link>
+      {mayRead && <Link href={address(`/decisions/${source.entry}`, { tenant })}>View the source</Link>}
     </Notice>
   );
 }
@@ -192,8 +195,20 @@ export function WhyCard({ id, title, source }: { id: string; title: string; sour
   );
 }
 
+/** Shows reasons without the text of their rules. */
+export function Reasons({ of, source }: { of: Reasoned; source?: Schemas["TaintSource"] | null }) {
+  return (
+    <>
+      {reasonsOf(of, [], !!source)}
+      {source && <Source source={source} />}
+    </>
+  );
+}
+
+type Reasoned = Pick<Schemas["Decision"], "verdict" | "reasons">;
+
 /** Renders the reasons in the node's order. The explained rules take the place of the reason that names them. */
-function reasonsOf(decision: Schemas["Decision"], rules: Schemas["ExplainedRule"][], hasSource: boolean): ReactNode[] {
+function reasonsOf(decision: Reasoned, rules: Schemas["ExplainedRule"][], hasSource: boolean): ReactNode[] {
   const reasons = decision.reasons.filter(({ code }) => code !== "tainted-target" || !hasSource);
   const explained = rules.map((rule) => <Rule key={rule.rule} {...rule} />);
   const policyAt = reasons.findIndex(

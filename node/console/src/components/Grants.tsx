@@ -17,11 +17,12 @@ const LIFETIMES = [
   ["7776000", "In 90 days"],
 ] as const;
 
-function Scope({ of: { project, is_workspace, targets } }: { of: Schemas["GrantScope"] }) {
+function Scope({ of: { project, is_workspace, user, targets } }: { of: Schemas["GrantScope"] }) {
   return (
     <div>
       {is_workspace ? "All agents in " : "The agent "}
-      <Text>{project}</Text>:
+      <Text>{project}</Text>
+      {user && <Text>{`, only for user ${user}`}</Text>}:
       <ul>
         {targets.map(({ danger, object, is_exact_call }) => (
           <li key={`${danger} ${object}`}>

@@ -43,7 +43,7 @@ const FOLD = { characters: 300, lines: 6 };
 const FIELDS_MAX = 12;
 
 /** Shows the beginning of a long text, with a button that shows all of it. */
-function Folded({ children: text }: { children: string }) {
+export function Folded({ children: text }: { children: string }) {
   const [isOpen, setOpen] = useState(false);
   // Remove a trailing high surrogate, so that the cut does not split a character.
   const start = text

@@ -1,16 +1,17 @@
 // The page for one approval. It shows the requested action and the actions before it, and lets the user approve or
 // reject the request. Notifications link to this page.
 import { Link, useParams } from "wouter";
-import { ApiError, api, exact, ok, type Schemas, useChange, useRead } from "../api/client";
-import { type Action, useEntries } from "../api/reads";
-import { ActionCard, ActionSummary, WhyCard } from "../components/Action";
+import { ApiError, type Schemas, useChange, useRead } from "../api/client";
+import { type Action, readApproval, useEntries } from "../api/reads";
+import { ActionCard, ActionSummary, Reasons, WhyCard } from "../components/Action";
+import { requestedAction, sendAnswer, type Verb } from "../components/Answers";
 import { Badge } from "../components/Badge";
-import { AgentLink, EntryTable, rowOf, SessionLink } from "../components/Entries";
+import { AgentLink, EntryTable, rowOf, SessionLink, UserLink } from "../components/Entries";
 import { Input, submitted } from "../components/Form";
 import { AlwaysAllowButton } from "../components/Grants";
 import { Card, Facts, Notice, Page } from "../components/Layout";
 import { Failure, Incomplete, isComplete, Loaded } from "../components/Loaded";
-import { Text } from "../components/Text";
+import { Folded, Text } from "../components/Text";
 import { Relative, Time } from "../components/Time";
 import { address } from "../lib/address";
 import { useCaller, useMay, useTenantFilter } from "../lib/caller";
@@ -28,10 +29,9 @@ const OUTCOMES: Record<Schemas["ApprovalState"], string> = {
 
 export function Approval() {
   const [{ id = "" }, tenant] = [useParams(), useTenantFilter()];
-  const read = () =>
-    exact<View>(api.GET("/v1/approvals/{decision_id}", { params: { path: { decision_id: id } }, parseAs: "text" }));
-  const approval = useRead(["approval", id], read, { every: 3_000 });
-  const action = (approval.data?.action ?? undefined) as Action | undefined;
+  const approval = useRead(["approval", id], () => readApproval(id), { every: 3_000 });
+  const action = approval.data && requestedAction(approval.data);
+  const mayRead = useMay("read");
   return (
     <Page
       title={
@@ -46,30 +46,50 @@ export function Approval() {
           <>
             <div className="aside">
               <div className="stack">
+                {approval.user_message && (
+                  <Card
+                    title="User's request"
+                    actions={
+                      action && (
+                        <span>
+                          <UserLink {...action} />
+                        </span>
+                      )
+                    }
+                  >
+                    <div className="message">
+                      <Folded>{approval.user_message}</Folded>
+                    </div>
+                  </Card>
+                )}
                 <ActionCard id={id} title="Requested action" action={action} />
-                <WhyCard id={id} title="Why approval is required" source={approval.source} />
+                {mayRead ? (
+                  <WhyCard id={id} title="Why approval is required" source={approval.source} />
+                ) : (
+                  <Card title="Why approval is required">
+                    <Reasons of={{ verdict: "escalate", reasons: approval.reasons }} source={approval.source} />
+                  </Card>
+                )}
               </div>
               <Review approval={approval} action={action} />
             </div>
-            {action && <EarlierActions approval={approval} action={action} />}
+            {mayRead && action && <EarlierActions approval={approval} action={action} />}
           </>
         )}
       </Loaded>
-      {!approval.data && approval.error && <Link href={`/decisions/${id}`}>View this decision in the audit trail</Link>}
+      {mayRead && !approval.data && approval.error && (
+        <Link href={`/decisions/${id}`}>View this decision in the audit trail</Link>
+      )}
     </Page>
   );
 }
 
 function Review({ approval, action }: { approval: View; action: Action | undefined }) {
   const [{ name, role }, mayReview, isPending] = [useCaller(), useMay("approve"), approval.state === "pending"];
-  const answer = useChange(([verb, reason]: [string, string]) => {
-    const request = { params: { path: { decision_id: approval.id } }, body: { approver: name, reason } };
-    return ok(
-      verb === "approve"
-        ? api.POST("/v1/approvals/{decision_id}/approve", request)
-        : api.POST("/v1/approvals/{decision_id}/deny", request),
-    );
-  });
+  const answer = useChange(([verb, reason]: [Verb, string]) =>
+    sendAnswer(approval.id, verb, { approver: name, reason }),
+  );
+  const mayGrant = useMay("grant");
   const isConflict = answer.error instanceof ApiError && answer.error.problem.code === "approval-conflict";
   const isLate = isConflict || !!answer.data?.replayed;
   const isOwnApproval = answer.isSuccess && !isLate && ["approved", "used"].includes(approval.state);
@@ -78,7 +98,7 @@ function Review({ approval, action }: { approval: View; action: Action | undefin
       <Facts>
         {[
           ["Agent", <AgentLink key="agent" {...approval} />],
-          ["User", approval.user && <Text>{approval.user}</Text>],
+          ["User", action?.user && <UserLink {...action} />],
           ["Session", action?.session && <SessionLink {...action} />],
           ["Requested", <Time key="requested" at={approval.opened_at_ns} />],
           ["Expires", isPending && <Relative at={approval.expires_at_ns} />],
@@ -94,13 +114,17 @@ function Review({ approval, action }: { approval: View; action: Action | undefin
       )}
       {isPending && !mayReview && (
         <Notice tone="plain">
-          Your role ({role.replace("_", " ")}) cannot approve or reject requests. Ask an operator or a tenant admin.
+          Your role ({role.replace("_", " ")}) cannot approve or reject requests. Ask an approver or an operator.
         </Notice>
       )}
       {isPending && mayReview && (
         <form
           className="stack"
-          onSubmit={submitted((values) => answer.isPending || answer.mutate([values("answer"), values("reason")]))}
+          onSubmit={submitted(
+            (values) =>
+              answer.isPending ||
+              answer.mutate([values("answer") === "approve" ? "approve" : "deny", values("reason")]),
+          )}
         >
           <Input
             label="Reason (optional)"
@@ -123,7 +147,7 @@ function Review({ approval, action }: { approval: View; action: Action | undefin
           </div>
         </form>
       )}
-      {mayReview && approval.grantable && <AlwaysAllowButton id={approval.id} scope={approval.grantable} />}
+      {mayGrant && approval.grantable && <AlwaysAllowButton id={approval.id} scope={approval.grantable} />}
       {(isPending || !isConflict) && <Failure error={answer.error} />}
     </Card>
   );
@@ -147,9 +171,10 @@ function Answer({ approval: { state, approver, decided_at_ns } }: { approval: Vi
   );
 }
 
-function EarlierActions({ approval, action: { tenant, agent, session } }: { approval: View; action: Action }) {
+function EarlierActions({ approval, action: { tenant, agent, session, user } }: { approval: View; action: Action }) {
   const to = new Date(approval.opened_at_ns / 1e6 + 1).toISOString();
-  const entries = useEntries({ tenant, agent, session: session || undefined, kind: "decision", to, limit: 9 });
+  const owner = session ? { session } : { user: user?.verified ? user.id : undefined };
+  const entries = useEntries({ tenant, agent, ...owner, kind: "decision", to, limit: 9 });
   return (
     <Card
       title="Earlier actions"

@@ -1,15 +1,23 @@
-// The list of approval requests, with a tab for each state, and the list of always-allow grants.
+// The queue of approval requests, with filters and batch answers, and the list of always-allow grants.
+
+import { useQuery } from "@tanstack/react-query";
+import { useEffect, useRef, useState } from "react";
+import { Link, useLocation, useSearchParams } from "wouter";
 import type { Schemas } from "../api/client";
-import { type Action, useApprovals } from "../api/reads";
-import { ActionCell, AgentLink, withoutPrefix } from "../components/Entries";
+import { readApproval, useApprovals } from "../api/reads";
+import { BatchButton, Caution, requestedAction } from "../components/Answers";
+import { ActionCell, UserLink, withoutPrefix } from "../components/Entries";
+import { Input, Select, submitted, TenantField } from "../components/Form";
 import { GrantsCard } from "../components/Grants";
-import { Card, Page, Tabs } from "../components/Layout";
-import { Incomplete, isComplete, Loaded, More } from "../components/Loaded";
-import { Table } from "../components/Table";
+import { Card, Empty, Page, Tabs } from "../components/Layout";
+import { Incomplete, isComplete, Loaded } from "../components/Loaded";
 import { Text } from "../components/Text";
 import { Relative } from "../components/Time";
-import { address, useParam } from "../lib/address";
-import { useTenant } from "../lib/caller";
+import { address } from "../lib/address";
+import { useCaller, useMay, useTenant } from "../lib/caller";
+import { Checkbox } from "./settings/shared";
+
+type View = Schemas["ApprovalView"];
 
 const STATES: [Schemas["ApprovalState"], string][] = [
   ["pending", "Pending"],
@@ -20,82 +28,225 @@ const STATES: [Schemas["ApprovalState"], string][] = [
   ["closed", "Closed"],
 ];
 
+/** The page sizes. A page is also the largest batch. */
+const SIZES = ["25", "100", "200"];
+
 export function Approvals() {
-  const [tenant, [given]] = [useTenant(), useParam("state")];
-  const [state, label] = STATES.find(([state]) => state === given) ?? (["pending", "Pending"] as const);
-  const [approvals, isPending] = [useApprovals(tenant, state), state === "pending"];
-  const order = (one: Schemas["ApprovalView"], other: Schemas["ApprovalView"]) =>
-    isPending ? one.expires_at_ns - other.expires_at_ns : other.opened_at_ns - one.opened_at_ns;
+  const tenant = useTenant();
+  const mayRead = useMay("read");
+  const [params] = useSearchParams();
+  const given = (name: string) => params.get(name) || undefined;
+  const [state, label] = STATES.find(([state]) => state === given("state")) ?? (["pending", "Pending"] as const);
+  const filter: Filter = {
+    tenant,
+    state,
+    user: given("user"),
+    tool: given("tool"),
+    approver: state === "pending" ? undefined : given("approver"),
+    rows: SIZES.find((size) => size === given("rows")),
+  };
   return (
     <Page title="Approvals" lead="Actions that a person must approve before the agent can run them.">
       <Tabs
         label="Approval status"
         tabs={STATES.map(([one, label]) => ({
           label,
-          href: address("/approvals", { tenant, state: one }),
+          href: address("/approvals", { ...filter, state: one }),
           isCurrent: one === state,
         }))}
       />
-      <Card title={label}>
-        <Loaded from={approvals}>
-          {({ pages }) => (
-            <>
-              <Incomplete of={pages} />
-              <Table
-                rows={pages.flatMap((page) => page.approvals).sort(order)}
-                rowKey={({ id }) => id}
-                isComplete={isComplete(...pages)}
-                empty={isPending ? "No pending approvals." : "No recent approvals with this status."}
-                columns={[
-                  {
-                    title: "Action",
-                    kind: "wide",
-                    cell: ({ id, action, summary }) => (
-                      <ActionCell
-                        href={address(`/approvals/${id}`, { tenant })}
-                        kind={(action as unknown as Action | null)?.kind}
-                        name={(action as unknown as Action | null)?.name}
-                        summary={summary}
-                      />
-                    ),
-                  },
-                  { title: "Agent", kind: "fifth", cell: (approval) => <AgentLink {...approval} /> },
-                  isPending && {
-                    title: "Reason",
-                    cell: ({ reasons }) => (
-                      <small className="name">
-                        <Text>{withoutPrefix(reasons[0]?.detail ?? "")}</Text>
-                      </small>
-                    ),
-                  },
-                  !isPending && { title: "Reviewed by", cell: ({ approver }) => <Text>{approver ?? "–"}</Text> },
-                  isPending && {
-                    title: "Expires",
-                    kind: "tight",
-                    cell: (approval) => <Relative at={approval.expires_at_ns} />,
-                  },
-                  !isPending && {
-                    title: "Requested",
-                    kind: "tight",
-                    cell: (approval) => <Relative at={approval.opened_at_ns} />,
-                  },
-                ]}
-              />
-              {approvals.hasNextPage && (
-                <small>More approvals are available. Sorting applies only to the loaded rows.</small>
-              )}
-              <More of={approvals} />
-            </>
-          )}
-        </Loaded>
-        {!isPending && (
+      <Card key={String(params)} title={label}>
+        <Filters filter={filter} />
+        <Queue filter={filter} cursor={given("cursor")} />
+        {state !== "pending" && (
           <small>
             Only recent approvals are listed.{" "}
-            <a href={address("/decisions", { tenant, kind: "approval-decided" })}>View the full history.</a>
+            {mayRead && (
+              <a href={address("/decisions", { tenant, kind: "approval-decided" })}>View the full history.</a>
+            )}
           </small>
         )}
       </Card>
-      <GrantsCard />
+      {mayRead && <GrantsCard />}
     </Page>
+  );
+}
+
+type Filter = Partial<Record<"tenant" | "user" | "tool" | "approver" | "rows", string>> & {
+  state: Schemas["ApprovalState"];
+};
+
+function Filters({ filter: { tenant, state, user, tool, approver, rows } }: { filter: Filter }) {
+  const [, navigate] = useLocation();
+  const mayRead = useMay("read");
+  // An approver of all tenants may not list them.
+  const mustTypeTenant = !useCaller().tenant && !mayRead;
+  const apply = submitted((values, data) => {
+    const entered = Object.fromEntries([...data.keys()].map((name) => [name, values(name)]));
+    navigate(address("/approvals", { state, ...entered }));
+  });
+  return (
+    <details open={!!(user || tool || approver) || matchMedia("(width >= 720px)").matches}>
+      <summary>Filters</summary>
+      <form className="form-grid filters" aria-label="Filters" onSubmit={apply}>
+        {mustTypeTenant ? (
+          <Input label="Tenant" name="tenant" defaultValue={tenant} />
+        ) : (
+          <TenantField all="All tenants" />
+        )}
+        <Input label="User" name="user" defaultValue={user} />
+        <Input label="Tool" name="tool" defaultValue={tool} />
+        {state !== "pending" && <Input label="Reviewed by" name="approver" defaultValue={approver} />}
+        <Select label="Rows per page" name="rows" options={SIZES} defaultValue={rows} />
+        <div className="row">
+          <button type="submit">Apply</button>
+          <Link className="button" href={address("/approvals", { tenant, state })}>
+            Clear
+          </Link>
+        </div>
+      </form>
+    </details>
+  );
+}
+
+/** Shows one page at a time, so that neither the document nor a refresh grows with the queue. */
+function Queue({ filter, cursor }: { filter: Filter; cursor: string | undefined }) {
+  const { tenant, state, rows: size = SIZES[0], ...names } = filter;
+  const approvals = useApprovals(tenant, state, { ...names, cursor, limit: Number(size) });
+  const [selected, setSelected] = useState<string[]>([]);
+  const isPending = state === "pending";
+  const mayAnswer = useMay("approve") && isPending;
+  const order = (one: View, other: View) =>
+    isPending ? one.expires_at_ns - other.expires_at_ns : other.opened_at_ns - one.opened_at_ns;
+  const toggle = (id: string) =>
+    setSelected(selected.includes(id) ? selected.filter((other) => other !== id) : [...selected, id]);
+  const pageLink = (label: string, cursor?: string) => (
+    <Link className="button" href={address("/approvals", { ...filter, cursor })} onClick={() => scrollTo(0, 0)}>
+      {label}
+    </Link>
+  );
+
+  function emptyText() {
+    if (cursor) return "No further approvals.";
+    if (Object.values(names).some(Boolean)) return "No approvals match these filters.";
+    return isPending ? "No pending approvals." : "No recent approvals with this status.";
+  }
+
+  return (
+    <Loaded from={approvals}>
+      {({ pages }) => {
+        const rows = pages.flatMap((page) => page.approvals).sort(order);
+        const chosen = rows.filter(({ id }) => selected.includes(id));
+        const next = pages[0]?.cursor;
+        return (
+          <>
+            <Incomplete of={pages} />
+            {rows.length === 0 && (
+              <Empty>
+                {isComplete(...pages) && !next ? emptyText() : "No results so far. Some data was not loaded."}
+              </Empty>
+            )}
+            {mayAnswer && rows.length > 0 && (
+              <div className="row selection">
+                <Checkbox
+                  checked={chosen.length === rows.length}
+                  onChange={(event) => setSelected(event.target.checked ? rows.map(({ id }) => id) : [])}
+                >
+                  Select page
+                </Checkbox>
+                {chosen.length > 0 && <BatchButton verb="deny" approvals={chosen} />}
+                {chosen.length > 0 && <BatchButton verb="approve" approvals={chosen} />}
+              </div>
+            )}
+            <ul className="queue">
+              {rows.map((approval) => (
+                <li key={approval.id}>
+                  {mayAnswer && (
+                    <label>
+                      <input
+                        type="checkbox"
+                        aria-label={`Select request ${approval.id}`}
+                        checked={selected.includes(approval.id)}
+                        onChange={() => toggle(approval.id)}
+                      />
+                    </label>
+                  )}
+                  <Request approval={approval} />
+                </li>
+              ))}
+            </ul>
+            {(cursor || next) && (
+              <div className="row">
+                {cursor && pageLink("First page")}
+                {next && pageLink("Next page", next)}
+                <small>Each page is sorted separately.</small>
+              </div>
+            )}
+          </>
+        );
+      }}
+    </Loaded>
+  );
+}
+
+function Request({ approval }: { approval: View }) {
+  const tenant = useTenant();
+  const { id, state, summary, reasons, approver } = approval;
+  const action = requestedAction(approval);
+  const origin = [!tenant && approval.tenant, approval.agent].filter(Boolean).join(" / ");
+  const note = approver ? `reviewed by ${approver}` : withoutPrefix(reasons[0]?.detail ?? "");
+  return (
+    <div className="request">
+      <div className="request-action">
+        <ActionCell
+          href={address(`/approvals/${id}`, { tenant })}
+          kind={action?.kind}
+          name={action?.name}
+          summary={summary}
+        />
+        <Caution of={approval} />
+      </div>
+      <div className="name">
+        <strong>
+          <UserLink tenant={approval.tenant} user={action?.user} />
+        </strong>{" "}
+        {action?.session && <UserMessage id={id} />}
+      </div>
+      <small className="name">
+        <Text>{origin}</Text> · <Text>{note}</Text>
+      </small>
+      <small className="request-time">
+        {state === "pending" && "expires "}
+        <Relative at={state === "pending" ? approval.expires_at_ns : approval.opened_at_ns} />
+      </small>
+    </div>
+  );
+}
+
+/** Shows the user's request. The list does not include it, so it is loaded once, when its row scrolls into view. */
+function UserMessage({ id }: { id: string }) {
+  const element = useRef<HTMLSpanElement>(null);
+  const [isVisible, setVisible] = useState(false);
+  useEffect(() => {
+    const observer = new IntersectionObserver((changes) => setVisible(!!changes.at(-1)?.isIntersecting));
+    if (element.current) observer.observe(element.current);
+    return () => observer.disconnect();
+  }, []);
+  const { data, error } = useQuery({
+    queryKey: ["user-message", id],
+    queryFn: async () => (await readApproval(id)).user_message ?? "",
+    enabled: isVisible,
+    staleTime: "static",
+    refetchInterval: false,
+  });
+  return (
+    <span ref={element}>
+      {data && (
+        <q>
+          <Text>{data}</Text>
+        </q>
+      )}
+      {error && <span className="muted">The user's request could not be loaded.</span>}
+    </span>
   );
 }

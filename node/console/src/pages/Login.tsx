@@ -38,7 +38,7 @@ export function Login() {
     sessionStorage.setItem(RETURN, location.pathname + location.search);
     location.assign(url);
   });
-  const [wasLoggedIn] = useState(() => queries.getQueryState(["status"]) !== undefined);
+  const [wasLoggedIn] = useState(() => queries.getQueriesData({ queryKey: ["approvals"] }).length > 0);
   const [isVerifying, setVerifying] = useState(false);
   // Clear the query cache, so that the next user cannot see data that the previous user loaded.
   useEffect(() => queries.removeQueries({ type: "inactive" }), []);
@@ -112,7 +112,7 @@ async function redeem(isConfirmed: boolean): Promise<string | undefined> {
   const { ticket, code, state, isRefused } = loginParams;
   if (isRefused) throw new Error("The identity provider rejected the login");
   const caller = ticket && !isConfirmed ? await ok(api.GET("/v1/whoami")) : undefined;
-  if (caller?.permissions.includes("read")) return caller.name;
+  if (caller?.permissions.includes("review")) return caller.name;
   if (ticket || code) await ok(api.POST("/v1/session", { body: ticket ? { ticket } : { code, state } }));
   location.replace(location.origin + ((code && sessionStorage.getItem(RETURN)) || "/"));
 }

@@ -13,7 +13,7 @@ export const REPOSITORY = resolve(import.meta.dirname, "../../../..");
 const BINARY = resolve(process.env.NETHICAL_BIN ?? join(REPOSITORY, "target/debug/nethical"));
 export const NODES = [1, 2, 3];
 
-type Role = "gateway" | "auditor" | "operator" | "tenant-admin" | "cluster-admin";
+type Role = "gateway" | "auditor" | "approver" | "operator" | "tenant-admin" | "cluster-admin";
 
 export class Cluster {
   /** The login link that `nethical dev` printed. */
@@ -119,10 +119,13 @@ export class Cluster {
     return (await response.json()) as T;
   }
 
-  /** Creates a tenant and a gateway API key for it. The tenant's policy escalates `wire` and blocks `export`. */
-  async tenant(tenant: string) {
+  /**
+   * Creates a tenant and a gateway API key for it. The tenant's policy escalates `wire`, blocks `export`, and also has
+   * the given `rules`.
+   */
+  async tenant(tenant: string, rules = "") {
     const bundle = join(this.home, "rules.cedar");
-    writeFileSync(bundle, RULES);
+    writeFileSync(bundle, RULES + rules);
     await this.admin("tenant", "put", tenant, ...(this.adminToken ? ["--home", "us-east-1"] : []));
     await this.admin("policy", "put", bundle, "--tenant", tenant, "--activate");
     const key = await this.key("gateway", "gateway", tenant);
@@ -133,6 +136,14 @@ export class Cluster {
     };
   }
 }
+
+/** Rules that store the content of users' messages and tools' results. */
+export const KEEP_CONTENT = `
+@id("keep-content") @verdict("restrict") @obligation("log-full")
+permit (principal, action == Action::"observation", resource);
+
+@id("the-rest") permit (principal, action, resource);
+`;
 
 const RULES = `
 @id("wires-need-a-person") @verdict("escalate") @reason("a person confirms every wire")

@@ -11,6 +11,7 @@ export const ROLES = [
   ["gateway", "Gateway: requests decisions for agents"],
   ["agent", "Agent: requests decisions for itself"],
   ["auditor", "Auditor: read-only access"],
+  ["approver", "Approver: only reviews approvals"],
   ["operator", "Operator: places holds, reviews approvals"],
   ["tenant_admin", "Tenant admin: manages one tenant"],
   ["cluster_admin", "Cluster admin: manages the cluster"],

@@ -1,0 +1,105 @@
+import { api, ok, type Schemas } from "../api/client";
+import type { Action } from "../api/reads";
+import { useCaller } from "../lib/caller";
+import { count } from "../lib/format";
+import { Badge } from "./Badge";
+import { ChangeButton, Input, type Values } from "./Form";
+import { Notice } from "./Layout";
+import { Failure } from "./Loaded";
+import { Text } from "./Text";
+
+type View = Schemas["ApprovalView"];
+export type Verb = "approve" | "deny";
+
+/** Maximum number of answers in flight. Browsers open six connections to a host, and polling needs some of them. */
+const CONCURRENCY = 4;
+
+export function requestedAction({ action }: View): Action | undefined {
+  return (action ?? undefined) as Action | undefined;
+}
+
+export function sendAnswer(id: string, verb: Verb, body: { approver: string; reason: string }) {
+  return ok(api.POST(`/v1/approvals/{decision_id}/${verb}`, { params: { path: { decision_id: id } }, body }));
+}
+
+/** Marks a request that should not be approved from its summary alone. */
+export function Caution({ of: { source, summary, action } }: { of: View }) {
+  if (source) return <Badge tone="bad">possible prompt injection</Badge>;
+  const isPartial = !summary || summary.incomplete || !!summary.targets_omitted || !!summary.amounts_omitted;
+  return (
+    (isPartial || JSON.stringify(action ?? "").includes("[SECRET")) && <Badge tone="warn">incomplete summary</Badge>
+  );
+}
+
+function describe({ summary, user }: View): string {
+  return (summary?.text ?? "(unreadable)") + (user ? ` for ${user}` : "");
+}
+
+/** Answers the approvals that were selected when the dialog opened. A failure does not stop the other answers. */
+export function BatchButton({ verb, approvals }: { verb: Verb; approvals: View[] }) {
+  const { name } = useCaller();
+  const label = verb === "approve" ? "Approve" : "Reject";
+  const done = verb === "approve" ? "Approved" : "Rejected";
+
+  async function answerAll(values: Values) {
+    const errors = new Map<string, Error>();
+    const remaining = approvals.values();
+    async function work() {
+      for (const { id } of remaining) {
+        try {
+          const { replayed, approver } = await sendAnswer(id, verb, { approver: name, reason: values("reason") });
+          if (replayed) errors.set(id, new Error(`Already ${done.toLowerCase()}${approver ? ` by ${approver}` : ""}`));
+        } catch (error) {
+          errors.set(id, error as Error);
+        }
+      }
+    }
+    await Promise.all(Array.from({ length: CONCURRENCY }, work));
+
+    return (
+      <>
+        <Notice tone={errors.size > 0 ? "warn" : "good"}>
+          {done} {approvals.length - errors.size} of {count(approvals.length, "request")}.
+        </Notice>
+        {errors.size > 0 && (
+          <ul className="list batch" aria-label="Failures">
+            {approvals
+              .filter(({ id }) => errors.has(id))
+              .map((approval) => (
+                <li key={approval.id}>
+                  <a href={`/approvals/${approval.id}`} target="_blank" rel="noreferrer">
+                    <Text>{describe(approval)}</Text>
+                  </a>
+                  <Failure error={errors.get(approval.id)} />
+                </li>
+              ))}
+          </ul>
+        )}
+      </>
+    );
+  }
+
+  return (
+    <ChangeButton
+      label={`${label} ${approvals.length}`}
+      className={verb === "approve" ? "primary" : undefined}
+      title={`${label} ${count(approvals.length, "request")}`}
+      confirm={`${label} now`}
+      change={answerAll}
+    >
+      <ul className="list batch">
+        {approvals.map((approval) => (
+          <li key={approval.id}>
+            <Text>{describe(approval)}</Text> <Caution of={approval} />
+          </li>
+        ))}
+      </ul>
+      <Input
+        label="Reason (optional)"
+        name="reason"
+        maxLength={256}
+        hint="Recorded with each answer, under your name."
+      />
+    </ChangeButton>
+  );
+}
