@@ -95,16 +95,32 @@ test("a tenant's admin sets an agent's budget, edits it and corrects a charge", 
   await page.getByLabel("Period").selectOption("last-month");
   await expect(card(page, "Spend per day")).toContainText(/From 1 \w+ \d+, 00:00 to 1 .*Asia\/Tokyo/);
   await expect(tile(page, "Spent")).toHaveText("–");
+
+  await press(button(page, "Correct a charge"));
+  await dialog.getByLabel("Correction").selectOption("charge");
+  await dialog.getByLabel("Amount in USD").fill("2");
+  await dialog.getByLabel("Agent").fill("editor");
+  const tokyo = new Date(Date.now() + 9 * 3_600_000);
+  const lastMonth = new Date(Date.UTC(tokyo.getUTCFullYear(), tokyo.getUTCMonth() - 1, 15));
+  await dialog.getByLabel("Effective date").fill(lastMonth.toISOString().slice(0, 10));
+  await dialog.getByLabel("Reason").fill("late invoice");
+  await press(button(dialog, "Record correction"));
+  await press(button(dialog, "Done"));
+  await expect(tile(page, "Spent")).toHaveText("$2.00");
 });
 
 test("an admin finds a user's budget and prices an unknown model", async ({ cluster, page }) => {
   const call = await caller(cluster, "school");
   await call("tutor", { name: "homemade-7b" });
-  await cluster.admin(..."limit set school pupils --budget 50 --window 1d --unit usd --key user".split(" "));
+  await cluster.admin(..."limit set school pupils --budget 8.1 --window 1d --unit usd --key user".split(" "));
   for (const user of ["", "", "ines"]) await call("tutor", { user });
-  await logIn(page, `${cluster.url()}/spend?tenant=school`, cluster.token);
+  // The remaining ten cents cannot pay for another call.
+  await expect(call("tutor")).rejects.toThrow();
+  await logIn(page, `${cluster.url()}/?tenant=school`, cluster.token);
+  await expect(page.getByText("1 budget exhausted:")).toBeVisible();
+  await link(page, "View limits").click();
   const limits = card(page, "Limits");
-  await expect(limits).toContainText("school / no user");
+  await expect(limits).toContainText(/school \/ no user.*98%.*exhausted/);
   await enter(limits.getByLabel("End user"), "ines");
   await press(button(limits, "Find user"));
   await expect(limits).not.toContainText("no user");

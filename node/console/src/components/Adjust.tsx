@@ -11,7 +11,7 @@ import { Text } from "./Text";
 const EFFECTS: Record<Schemas["ChargeEffect"], string> = {
   applied: "was adjusted",
   "exceeds-spent": "is unchanged, because the credit exceeds the spending in its current window",
-  "earlier-window": "is unchanged, because the decision was made before its current window began",
+  "earlier-window": "is unchanged, because the correction is dated before its current window began",
   "shared-rolling": "is unchanged, because a rolling window that partitions share cannot be credited",
   "counters-full": "is unchanged, because the tenant has too many counters",
 };
@@ -63,6 +63,7 @@ function adjust(values: Values) {
     user: optional("user"),
     model: optional("model"),
     decision: optional("decision"),
+    date: optional("date"),
     amounts: { usd_micros: sign * microsOf(values("amount")) },
     reason: values("reason"),
   });
@@ -82,8 +83,8 @@ function AdjustFields() {
   return (
     <>
       <p className="muted">
-        A correction changes the matching budgets and today's spend. Name the agent, or the id of the decision that was
-        charged wrongly.
+        A correction changes the matching budgets and the spend on its effective date. Name the agent, or the id of the
+        decision that was charged wrongly.
       </p>
       <input type="hidden" name="request_id" value={id} />
       <TenantField />
@@ -102,6 +103,12 @@ function AdjustFields() {
         <Input label="End user" name="user" placeholder="Optional" />
         <Input label="Model" name="model" placeholder="Optional" />
       </div>
+      <Input
+        label="Effective date"
+        name="date"
+        type="date"
+        hint="In the tenant's time zone. Leave it empty for today, or if you name a decision."
+      />
       <Input label="Reason" name="reason" required hint="Recorded in the audit trail with your name." />
     </>
   );

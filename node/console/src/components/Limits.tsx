@@ -182,6 +182,8 @@ function LimitTable({ rows, empty, meter }: { rows: Row[]; empty: string; meter:
   );
 }
 
+const METER_TONES = { ok: "note", warning: "warn", exhausted: "bad" } as const;
+
 function Meter({ limit, counter, recent }: Row & { recent?: Schemas["StatsView"] }) {
   const { user, agent, session } = counter?.key ?? {};
   const scope = (
@@ -203,7 +205,7 @@ function Meter({ limit, counter, recent }: Row & { recent?: Schemas["StatsView"]
   return (
     <>
       {scope}
-      <div className={`meter ${share >= 0.95 ? "bad" : share >= 0.8 ? "warn" : "note"}`}>
+      <div className={`meter ${METER_TONES[counter.state ?? "ok"]}`}>
         <i style={width(counter.spent)} />
         <i style={width(counter.reserved)} />
       </div>
@@ -213,14 +215,13 @@ function Meter({ limit, counter, recent }: Row & { recent?: Schemas["StatsView"]
         {!!counter.unconfirmed && `, ${format(counter.unconfirmed)} unconfirmed`}
         {counter.reset_s > 0 && ` · resets in ${duration(counter.reset_s)}`}
       </small>
-      {left !== undefined && <Forecast left={left} />}
+      {counter.state === "exhausted" ? <Badge tone="bad">exhausted</Badge> : !!left && <Forecast left={left} />}
     </>
   );
 }
 
 function Forecast({ left }: { left: number }) {
   if (left === Infinity) return <small>Expected to last until it resets</small>;
-  if (left <= 0) return <Badge tone="bad">exhausted</Badge>;
   if (left > 300 * 86_400) return <small>Expected to last more than 300 days</small>;
   return <Badge tone="warn">{`runs out in about ${duration(left)}`}</Badge>;
 }

@@ -111,6 +111,7 @@ function Summary({ entry }: { entry: Schemas["EntryView"] }) {
       <Facts>
         {[
           ["Time", <Time key="time" at={details.at ?? entry.at_ns} full />],
+          ["Effective", details.effective_at && <Time at={details.effective_at} full />],
           ["Agent", details.agent && <AgentLink {...details} />],
           ["User", action?.user && <UserLink {...action} />],
           ["Session", action?.session && <SessionLink {...action} />],

@@ -171,7 +171,7 @@ function Health({
   );
 }
 
-/** Shows the alarms from the last hour, and the budgets that are at least 80% used. */
+/** Shows the alarms from the last hour, and the budgets that are exhausted or nearly so. */
 function Attention({ tenant }: { tenant: string | undefined }) {
   const alarms = useRead(["alarms", tenant], () => ok(api.GET("/v1/alarms", { params: { query: { tenant } } })), {
     every: 10_000,
@@ -179,10 +179,7 @@ function Attention({ tenant }: { tenant: string | undefined }) {
   const recent = (alarms.data?.alarms ?? [])
     .filter((alarm) => Date.now() - alarm.last_ns / 1e6 < ALARM_AGE_MS)
     .reverse();
-  const isBudget = ({ limit }: Schemas["LimitUsage"]) => limit.kind !== "rate" && limit.kind !== "concurrency";
-  const full = (useUsage(tenant, 1).data?.counters ?? []).filter(
-    (counter) => isBudget(counter) && counter.used > 0 && counter.used >= 4 * counter.remaining,
-  );
+  const counters = useUsage(tenant, 1).data?.counters ?? [];
   return (
     <>
       {recent.length > 0 && (
@@ -201,19 +198,26 @@ function Attention({ tenant }: { tenant: string | undefined }) {
           </details>
         </Notice>
       )}
-      {full.length > 0 && (
-        <Notice tone="warn">
-          <strong>{count(full.length, "budget")} at least 80% used:</strong>{" "}
-          <Text>
-            {full
-              .slice(0, 4)
-              .map(({ limit }) => `${limit.id} (${limit.tenant})`)
-              .join(", ")}
-          </Text>
-          {full.length > 4 && " and others"}. <Link href={address("/spend", { tenant })}>View limits</Link>
-        </Notice>
-      )}
+      <Budgets state="exhausted" counters={counters} />
+      <Budgets state="warning" counters={counters} />
     </>
+  );
+}
+
+function Budgets({ state, counters }: { state: "warning" | "exhausted"; counters: Schemas["LimitUsage"][] }) {
+  const tenant = useTenant();
+  const names = counters
+    .filter((counter) => counter.state === state)
+    .map(({ limit }) => `${limit.id} (${limit.tenant})`);
+  if (names.length === 0) return null;
+  return (
+    <Notice tone="warn">
+      <strong>
+        {count(names.length, "budget")} {state === "exhausted" ? "exhausted" : "at least 80% spent"}:
+      </strong>{" "}
+      <Text>{names.slice(0, 4).join(", ")}</Text>
+      {names.length > 4 && " and others"}. <Link href={address("/spend", { tenant })}>View limits</Link>
+    </Notice>
   );
 }
 
