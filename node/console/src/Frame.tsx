@@ -1,4 +1,4 @@
-// The layout around every page: the navigation, the tenant filter, the logged-in user and the outage banner.
+// The layout around every page: the navigation, the tenant filter, the logged-in user and the banners.
 import {
   BookOpen,
   Bot,
@@ -22,6 +22,7 @@ import { Badge } from "./components/Badge";
 import { Select } from "./components/Form";
 import { Notice } from "./components/Layout";
 import { Failure, isComplete } from "./components/Loaded";
+import { ObserveBanner } from "./components/Observed";
 import { Text } from "./components/Text";
 import { address } from "./lib/address";
 import { FilterContext, useCaller, useMay, useTenant, useTenantFilter } from "./lib/caller";
@@ -117,6 +118,7 @@ export function Frame({ children }: { children: ReactNode }) {
       </header>
       <main id="main" ref={main} tabIndex={-1}>
         {mayRead && <Outage />}
+        <ObserveBanner />
         {children}
       </main>
     </div>

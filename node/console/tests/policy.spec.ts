@@ -1,4 +1,4 @@
-// Tests the policy editor: an administrator writes a policy without a `permit` rule, fixes it, and activates it.
+// Tests the policy editor and observe mode.
 import { button, card, enter, goTo, link, logIn, press } from "./support/person";
 import { DESKTOP, expect, test } from "./support/test";
 
@@ -59,4 +59,30 @@ test("a policy without a permit shows a warning, and its fix is replayed, activa
   await press(button(dialog, "Done"));
   await expect(version).toContainText("previous");
   expect(await verdictOf("coupon")).toBe("allow");
+});
+
+test("observe mode shows what each rule would have stopped, until an admin enforces it", async ({ cluster, page }) => {
+  const { act } = await cluster.tenant("pilot");
+  await cluster.admin("tenant", "put", "pilot", "--mode", "observe");
+  for (const tool of ["search", "export", "wire"]) await act("trainee", tool);
+  await logIn(page, `${cluster.url()}/?tenant=pilot`, cluster.token);
+  const banner = page.getByText("Observe mode is on for pilot.");
+  await expect(banner).toBeVisible();
+
+  const rule = card(page, /^Would have been stopped/)
+    .getByRole("row")
+    .filter({ hasText: "no-exports" });
+  await expect(rule.getByRole("cell")).toHaveText(["no-exports", "1", "0", "0"]);
+  await link(rule, "1").click();
+  await expect(card(page, /^Results/).locator("tbody tr")).toHaveText([/allow would block.*export/]);
+  await link(page, "export").click();
+  await expect(card(page, "Not enforced")).toContainText("lists of customers stay here");
+
+  await page.goto(`${cluster.url()}/settings/tenants`);
+  await expect(banner).toBeVisible();
+  await button(page.getByRole("row").filter({ hasText: "pilot" }), "Edit").click();
+  await page.getByLabel("Mode").selectOption("enforce");
+  await press(button(page, "Save"));
+  await expect(banner).toBeHidden();
+  expect(await act("trainee", "export")).toMatchObject({ verdict: "block" });
 });

@@ -35,6 +35,13 @@ export function useTenants() {
   return useRead(["tenants"], () => ok(api.GET("/v1/tenants")), { every: 10_000, enabled });
 }
 
+/** Returns the names of the tenants in observe mode. With `only`, it considers only that tenant. */
+export function useObservedTenants(only: string | undefined): string[] {
+  return (useTenants().data ?? [])
+    .filter(({ tenant, mode }) => mode === "observe" && (!only || tenant === only))
+    .map(({ tenant }) => tenant ?? "");
+}
+
 export function useStats(query: StatsQuery) {
   return useRead(["stats", query], () => ok(api.GET("/v1/stats", { params: { query } })), { every: 10_000 });
 }

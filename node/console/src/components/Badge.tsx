@@ -5,7 +5,7 @@ export type Tone = "good" | "note" | "warn" | "bad" | "plain";
 const TONES: Record<Tone, string[]> = {
   good: ["allow", "active", "approved", "used", "ready", "healthy", "erased", "committed", "low"],
   note: ["restrict", "restricted", "revealed"],
-  warn: ["escalate", "pending", "degraded", "erasing", "high", "draining", "leaving"],
+  warn: ["escalate", "pending", "degraded", "erasing", "high", "draining", "leaving", "observe"],
   bad: ["block", "terminate", "quarantined", "terminated", "denied", "unreachable", "elevated", "unavailable"],
   plain: [],
 };

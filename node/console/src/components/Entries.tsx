@@ -83,6 +83,8 @@ export function SessionLink({ tenant, agent, session }: Named & { session: strin
 /** An audit record as a table row. Decisions in the live feed have the same shape. */
 export type EntryRow = Omit<Schemas["LiveDecision"], "verdict"> & {
   verdict: string;
+  /** The stricter verdict that observe mode did not enforce. */
+  observed?: string | null;
   user?: Action["user"];
   session?: string;
   /** The tokens and money that the record charges or reserves, as text. */
@@ -158,6 +160,7 @@ export function costOf({ kind, details = {} }: Schemas["EntryView"]): string {
 export function rowOf(entry: Schemas["EntryView"]): EntryRow {
   const { at = "", tenant, agent, outcome, summary, decision } = entry.details ?? {};
   const verdict = entry.decision?.verdict ?? outcome ?? "recorded";
+  const observed = entry.decision?.observed;
   // A late settlement corrects an earlier one, so it keeps its own row.
   const isSettlement = entry.kind === "reservation-ended" && outcome !== "late";
   return {
@@ -171,7 +174,8 @@ export function rowOf(entry: Schemas["EntryView"]): EntryRow {
     name: titleOf(entry),
     summary,
     verdict,
-    reason: meaningOf(entry),
+    observed: observed?.verdict,
+    reason: (entry.decision?.allowed && observed?.reasons[0]?.detail) || meaningOf(entry),
     cost: costOf(entry),
     settles: (isSettlement && decision) || undefined,
   };
@@ -208,6 +212,15 @@ export function ActionCell({ href, ...row }: { href: string } & Pick<EntryRow, "
         <Text>{row.name ?? "(unreadable)"}</Text>
       </Link>
       <Preview {...row} />
+    </>
+  );
+}
+
+/** Shows the enforced verdict, and the observed one if there is one. */
+export function Verdict({ verdict, observed }: Pick<EntryRow, "verdict" | "observed">) {
+  return (
+    <>
+      <Badge>{verdict}</Badge> {observed && <Badge tone="warn">{`would ${observed}`}</Badge>}
     </>
   );
 }
@@ -252,7 +265,7 @@ export function EntryTable({
           kind: "tight",
           cell: (row) => (
             <span className="verdict">
-              <Badge>{row.verdict}</Badge>
+              <Verdict {...row} />
             </span>
           ),
         },

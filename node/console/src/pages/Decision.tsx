@@ -3,9 +3,9 @@ import { lazy, Suspense, useState } from "react";
 import { Link, useParams } from "wouter";
 import { api, exact, ok, type Schemas, useRead } from "../api/client";
 import { actionOf } from "../api/reads";
-import { ActionCard, WhyCard } from "../components/Action";
+import { ActionCard, Reasons, WhyCard } from "../components/Action";
 import { Badge } from "../components/Badge";
-import { AgentLink, costOf, meaningOf, rowOf, SessionLink, titleOf, UserLink } from "../components/Entries";
+import { AgentLink, costOf, meaningOf, rowOf, SessionLink, titleOf, UserLink, Verdict } from "../components/Entries";
 import { Card, Facts, Page } from "../components/Layout";
 import { Loaded } from "../components/Loaded";
 import { Text } from "../components/Text";
@@ -41,6 +41,14 @@ export function Decision() {
               )}
               {(entry.decision || actionOf(entry)) && (
                 <ActionCard id={id} title="Action" action={actionOf(entry)} summary={entry.details?.summary} />
+              )}
+              {entry.decision?.observed && (
+                <Card title="Not enforced">
+                  <p>
+                    Without observe mode, the verdict would have been <Badge>{entry.decision.observed.verdict}</Badge>
+                  </p>
+                  <Reasons of={entry.decision.observed} />
+                </Card>
               )}
               {entry.decision && <WhyCard id={id} title="Reasons" source={entry.details?.source} />}
             </div>
@@ -107,7 +115,7 @@ function Summary({ entry }: { entry: Schemas["EntryView"] }) {
   const costSource = charges.at(-1)?.details?.cost_source;
   const [{ decision, details = {} }, action] = [entry, actionOf(entry)];
   return (
-    <Card title={`Record ${entry.decision_id}`} actions={<Badge>{rowOf(entry).verdict}</Badge>}>
+    <Card title={`Record ${entry.decision_id}`} actions={<Verdict {...rowOf(entry)} />}>
       <Facts>
         {[
           ["Time", <Time key="time" at={details.at ?? entry.at_ns} full />],

@@ -19,7 +19,19 @@ import { download } from "../lib/download";
 import { number } from "../lib/format";
 import { Checkbox } from "./settings/shared";
 
-const NAMES = ["tenant", "agent", "user", "session", "tool", "verdict", "rule", "kind", "text", "estimated"] as const;
+const NAMES = [
+  "tenant",
+  "agent",
+  "user",
+  "session",
+  "tool",
+  "verdict",
+  "rule",
+  "kind",
+  "text",
+  "observed",
+  "estimated",
+] as const;
 /** The filters that the node accepts only together with a tenant. */
 const TENANT_NAMES = ["agent", "user", "session", "tool", "text"];
 const TIMES = ["from", "to"] as const;
@@ -89,6 +101,9 @@ export function Decisions() {
           </div>
         </div>
         <div className="row checks">
+          <Checkbox name="observed" value="true" defaultChecked={given.observed === "true"}>
+            Only verdicts that were not enforced
+          </Checkbox>
           <Checkbox name="estimated" value="true" defaultChecked={given.estimated === "true"}>
             Only estimated charges
           </Checkbox>

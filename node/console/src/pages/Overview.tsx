@@ -4,11 +4,12 @@ import { useState } from "react";
 import { Link } from "wouter";
 import { api, ok, type Schemas, useRead } from "../api/client";
 import { useFeed } from "../api/feed";
-import { useApprovals, useChannels, useHolds, useStats, useStatus, useUsage } from "../api/reads";
+import { useApprovals, useChannels, useHolds, useObservedTenants, useStats, useStatus, useUsage } from "../api/reads";
 import { EntryTable } from "../components/Entries";
 import { Healthy } from "../components/Healthy";
 import { Card, Notice, Page } from "../components/Layout";
 import { Incomplete, isComplete, Loaded } from "../components/Loaded";
+import { ObservedCard } from "../components/Observed";
 import { type Period, PeriodPicker, usePeriod } from "../components/Period";
 import { columnsOf, Plot, VERDICTS } from "../components/Plot";
 import { Text } from "../components/Text";
@@ -53,6 +54,7 @@ export function Overview() {
           spend={address("/spend", { tenant, period: period.name })}
         />
       </div>
+      <ObservedCard from={period.from} label={period.label} />
       {feed.data?.decisions.length === 0 && isComplete(feed.data) ? (
         <Card title="No decisions yet">
           <p>Send your first action. Its decision will appear here immediately.</p>
@@ -110,6 +112,7 @@ function Health({
   stats?: Schemas["StatsView"];
 }) {
   const status = useStatus();
+  const isObserving = useObservedTenants(tenant).length > 0;
   const channels = useChannels(tenant);
   const expired = useApprovals(tenant, "expired");
   const pages = expired.data?.pages ?? [];
@@ -164,7 +167,7 @@ function Health({
       {isHealthy && status.data && (
         <Healthy
           status={status.data}
-          isAllClear={!!isKnown && !hasEarlier && failing.length + unanswered.length === 0}
+          isAllClear={!!isKnown && !isObserving && !hasEarlier && failing.length + unanswered.length === 0}
         />
       )}
     </>

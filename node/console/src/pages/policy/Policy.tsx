@@ -2,6 +2,7 @@
 import { useRef } from "react";
 import { Page } from "../../components/Layout";
 import { Loaded } from "../../components/Loaded";
+import { ObservedCard } from "../../components/Observed";
 import { Text } from "../../components/Text";
 import { useTenant } from "../../lib/caller";
 import { Bundles } from "./Bundles";
@@ -11,7 +12,7 @@ import { EditorCard } from "./EditorCard";
 import { Fired } from "./Fired";
 import { InForce } from "./InForce";
 import { Replay } from "./Replay";
-import { type Active, useActive } from "./reads";
+import { type Active, useActive, weekAgo } from "./reads";
 import { Trial } from "./Trial";
 import "./policy.css";
 
@@ -41,6 +42,7 @@ function Parts({ active }: { active: Active }) {
   return (
     <>
       <InForce active={active} onEdit={() => editor.current?.goTo({ line: 1, column: 1 })} />
+      <ObservedCard from={weekAgo()} label="7 days" />
       <Bundles draft={draft} onOpen={open} />
       <div className="aside">
         <div className="stack">

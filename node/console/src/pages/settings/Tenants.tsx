@@ -1,6 +1,7 @@
 // Tenant settings: where each tenant's audit records are stored, how long they are retained, and what is redacted.
 import { api, ok, type Schemas, useRead } from "../../api/client";
 import { useTenants } from "../../api/reads";
+import { Badge } from "../../components/Badge";
 import { ChangeButton, Input, Select, unacknowledged, type Values } from "../../components/Form";
 import { Card, Notice } from "../../components/Layout";
 import { Failure, Loaded } from "../../components/Loaded";
@@ -24,6 +25,11 @@ const REDACTIONS = [
   ["aggressive", "Aggressive: also all long numbers"],
 ] as const;
 
+const MODES = [
+  ["enforce", "Enforce verdicts"],
+  ["observe", "Observe: record verdicts, but stop nothing"],
+] as const;
+
 function put(tenant: string, body: Tenant) {
   return ok(api.PUT("/v1/tenants/{tenant}", { params: { path: { tenant } }, body }));
 }
@@ -36,6 +42,7 @@ function changes(values: Values, old: Tenant): Tenant {
   );
   const text_search = !!values("text_search");
   return {
+    mode: changed("mode", old.mode ?? "enforce") as Tenant["mode"],
     retention: ages.length > 0 ? Object.fromEntries(ages) : undefined,
     storage_redaction: changed("storage_redaction", old.storage_redaction ?? "none") as
       | Schemas["Redaction"]
@@ -79,6 +86,7 @@ export function Tenants() {
                   </strong>
                 ),
               },
+              { title: "Mode", cell: ({ mode }) => <Badge>{mode ?? "enforce"}</Badge> },
               { title: "Home", cell: (tenant) => <Homes {...tenant} /> },
               { title: "Retention", cell: (tenant) => <Retention {...tenant} /> },
               { title: "Redaction", cell: (tenant) => tenant.storage_redaction ?? "none" },
@@ -145,6 +153,13 @@ function HomeField() {
 function TenantFields({ tenant }: { tenant: Tenant }) {
   return (
     <>
+      <Select
+        label="Mode"
+        name="mode"
+        options={MODES}
+        defaultValue={tenant.mode ?? "enforce"}
+        hint="Holds apply in both modes."
+      />
       <fieldset>
         <legend>Retention periods, such as 36h, 30d, 7y or forever</legend>
         <div className="thirds">
