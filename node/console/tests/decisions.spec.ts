@@ -1,5 +1,7 @@
 // Tests what the lists and details of actions show: summaries, reasons, answers, costs, holds and time zones.
-import { button, card, enter, exportRows, link, logIn, press } from "./support/person";
+
+import { KEEP_CONTENT } from "./support/cluster";
+import { button, card, enter, exportRows, link, logIn, press, tile } from "./support/person";
 import { DESKTOP, expect, test } from "./support/test";
 
 test.use({ viewport: DESKTOP, timezoneId: "Asia/Tokyo" });
@@ -70,12 +72,53 @@ test("a prompt injection links to its source, and a session on hold offers to li
   await expect(card(page, "Reasons").locator(".reason").first()).toContainText(/hold/i);
 });
 
+test("a session pairs a result only with its own call, and its user can be put on hold", async ({ cluster, page }) => {
+  const { act } = await cluster.tenant("travel", KEEP_CONTENT);
+  const scope = { session: "chat", context: { user: "ben" } };
+  const observe = (name: string, args: object, call?: object) =>
+    act("support", name, args, { ...scope, kind: "observation", context: { ...scope.context, call } });
+  await observe("user", { from: "user", content: "Where do I fly?" });
+  for (const id of [1, 2, 3]) await act("support", "booking", { id }, scope);
+  await observe("booking", { content: "Oslo" }, { args: { id: 2 } });
+  await observe("booking", { content: "Rome" });
+  await act("support", "export", {}, scope);
+  await observe("export", { content: "Lima" });
+  await logIn(
+    page,
+    `${cluster.url()}/sessions?agent=support&session=chat`,
+    await cluster.key("tia", "operator", "travel"),
+  );
+
+  await expect(card(page, "Conversation").getByRole("listitem")).toHaveText([
+    /Message from benWhere do I fly\?$/,
+    /id=1$/,
+    /id=2ResultOslo$/,
+    /id=3$/,
+    /any of 2 earlier calls\.Rome$/,
+    /exportblock/,
+    /Content from export.*Lima$/,
+  ]);
+  await expect(tile(page, "Calls")).toHaveText("4");
+
+  await link(page, "ben").click();
+  await button(card(page, /^User ben/), "Place hold").click();
+  const dialog = page.getByRole("dialog");
+  await enter(dialog.getByLabel("Reason"), "fraud");
+  await press(button(dialog, "Block now"));
+  await press(button(dialog, "Done"));
+  const verdictFor = async (user: string) => (await act("support", "search", {}, { context: { user } })).verdict;
+  expect([await verdictFor("ben"), await verdictFor("amy")]).toEqual(["block", "allow"]);
+  await page.goBack();
+  await expect(page.getByText("by a hold on user ben")).toBeVisible();
+});
+
 test("a model call is one row with its cost, and the default export adds up", async ({ cluster, page }) => {
   const { act } = await cluster.tenant("studio");
   await cluster.admin("limit", "price", "set", "studio-model", "--input", "10", "--output", "100");
   await cluster.admin("limit", "set", "studio", "models", "--budget", "5", "--window", "1d", "--unit", "usd");
   const call = {
     kind: "model_call",
+    session: "draft",
     cost: { "tokens.input": { reserve: 5_000, ttl_s: 600 }, "tokens.output": { reserve: 5_000, ttl_s: 600 } },
   };
   const { decision_id: id } = await act("writer", "studio-model", { request_bytes: 90, request_checksum: 7 }, call);
@@ -96,6 +139,9 @@ test("a model call is one row with its cost, and the default export adds up", as
   await press(link(row, "studio-model"));
   await expect(card(page, `Record ${id}`)).toContainText(/\$0\.24.*estimated.*Your price override/);
   await expect(card(page, "Action")).not.toContainText("request_checksum");
+  await link(page, "draft").click();
+  await expect(tile(page, "Cost")).toHaveText("$0.2400");
+  await page.goBack();
 
   await page.goBack();
   await press(link(page, /^Cost adjusted/));

@@ -35,7 +35,7 @@ test("screenshots of the overview, and of the approval and session for a prompt 
     await take("approval");
 
     await link(page, "View session").click();
-    await expect(card(page, "Timeline").filter({ has: source })).toBeVisible();
+    await expect(card(page, "Conversation").filter({ has: source })).toBeVisible();
     await take("session");
   } finally {
     await cluster.stop();

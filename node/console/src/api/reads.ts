@@ -87,7 +87,7 @@ export function useHolds(tenant: string | undefined) {
   return usePages(["holds", tenant], read, (page) => page.cursor);
 }
 
-function readEntries(query: EntryQuery) {
+export function readEntries(query: EntryQuery) {
   return exact<Schemas["EntryPage"]>(api.GET("/v1/audit/entries", { params: { query }, parseAs: "text" }));
 }
 

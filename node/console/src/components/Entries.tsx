@@ -182,7 +182,7 @@ export function rowOf(entry: Schemas["EntryView"]): EntryRow {
 }
 
 /** Merges each settlement into the row of its decision, if both are in `rows`, so that a model call is one row. */
-export function withSettlements<Row extends EntryRow>(rows: Row[]): Row[] {
+function withSettlements<Row extends EntryRow>(rows: Row[]): Row[] {
   const ids = new Set(rows.map((row) => row.id));
   const costs = new Map(rows.map((row) => [row.settles, row.cost]));
   return rows

@@ -1,42 +1,60 @@
-// The timeline of one agent session. It also shows which untrusted content each tainted target came from.
+// One session as a conversation: its user, totals and messages, and each call with its result.
+
+import { stringify } from "lossless-json";
 import { Link } from "wouter";
-import type { Schemas } from "../api/client";
-import { useEntries, useHolds } from "../api/reads";
+import { type Schemas, useRead } from "../api/client";
+import { actionOf, readEntries, useEntries, useHolds } from "../api/reads";
 import { Source } from "../components/Action";
-import { Badge, toneOf } from "../components/Badge";
-import { type EntryRow, Preview, rowOf, withoutPrefix, withSettlements } from "../components/Entries";
+import { toneOf } from "../components/Badge";
+import { costOf, isUserId, Preview, rowOf, UserLink, Verdict, withoutPrefix } from "../components/Entries";
 import { Card, Empty, Notice, Page } from "../components/Layout";
 import { Incomplete, isComplete, Loaded, More } from "../components/Loaded";
-import { describe, ReleaseButton, StopButton } from "../components/Stop";
-import { Text } from "../components/Text";
+import { describe, HoldButtons } from "../components/Stop";
+import { Folded, Text } from "../components/Text";
+import { Tile } from "../components/Tiles";
 import { Relative, Time } from "../components/Time";
-import { address, useParam } from "../lib/address";
+import { address, type Params, useParam } from "../lib/address";
 import { useTenant } from "../lib/caller";
+import { observationOf, outcomeOf, type Turn, turnsOf } from "../lib/conversation";
+import { COST_DECIMALS, money } from "../lib/format";
+
+type Entry = Schemas["EntryView"];
+
+/** Maximum number of pages that are searched for the settlements of a session. */
+const SETTLEMENT_PAGES_MAX = 5;
 
 export function Session() {
   const [tenant = "", [agent], [session = ""]] = [useTenant(), useParam("agent"), useParam("session")];
   const entries = useEntries({ tenant, session, order: "asc", limit: 100 }, 5_000);
+  const records = entries.data?.pages.flatMap((page) => page.entries) ?? [];
+  const named = records.flatMap((entry) => actionOf(entry)?.user ?? []);
+  const users = [...new Map(named.map((user) => [`${user.verified} ${user.id}`, user])).values()];
+  const settlements = useSettlements(tenant, records);
   const holds = useHolds(tenant);
   const active = (holds.data?.pages.flatMap((page) => page.holds) ?? []).filter((hold) => {
     if (hold.scope === "session") return hold.session === session;
+    if (hold.scope === "user") return users.some(({ id }) => id === hold.user);
     if (hold.scope === "agent") return hold.agent === agent;
     return hold.scope === "tenant" || hold.scope === "all";
   });
-  const own = active.filter((hold) => hold.scope === "session");
-  const scope = { scope: "session", tenant, session } as const;
-  const actions = (
+  const lead = (
     <>
-      {own.length > 0 && <ReleaseButton scope={scope} />}
-      {!own.some(({ effect }) => effect === "block") && <StopButton scope={scope} />}
+      <Text>{agent ? `Agent ${agent} in tenant ${tenant}` : tenant}</Text>
+      {users.map((user, at) => (
+        <span key={at}>
+          {" "}
+          · User <UserLink tenant={tenant} user={user} />
+        </span>
+      ))}
     </>
   );
   const back = agent ? { label: "Agent", href: address("/agents/show", { tenant, agent }) } : undefined;
   return (
     <Page
       title={`Session ${session}`}
-      lead={<Text>{agent ? `Agent ${agent} in tenant ${tenant}` : tenant}</Text>}
+      lead={lead}
       back={back}
-      actions={actions}
+      actions={<HoldButtons scope={{ scope: "session", tenant, session }} />}
     >
       {active.map((hold) => (
         <Notice key={`${hold.scope} ${hold.revision}`} tone="warn">
@@ -50,57 +68,202 @@ export function Session() {
           <Text>{(hold.by ? ` by ${hold.by}` : "") + (hold.reason ? `: ${hold.reason}` : "")}</Text>
         </Notice>
       ))}
-      <Card title="Timeline">
+      {entries.data && (
+        <SessionTotals
+          filter={{ tenant, session }}
+          records={records}
+          settlements={settlements}
+          isPartial={entries.hasNextPage || !isComplete(...entries.data.pages)}
+        />
+      )}
+      <Card title="Conversation">
         <Loaded from={entries}>
-          {({ pages }) => {
-            const records = pages.flatMap((page) => page.entries);
-            const steps = withSettlements(
-              records.map((entry) => ({ ...rowOf(entry), source: entry.decision && entry.details?.source })),
-            );
-            return (
-              <>
-                <Incomplete of={pages} />
-                {steps.length === 0 && isComplete(...pages) && <Empty>No actions were recorded in this session.</Empty>}
-                <ol className="timeline">
-                  {steps.map((row) => (
-                    <Step key={row.id} row={row} agent={agent} />
-                  ))}
-                </ol>
-                <More of={entries} />
-              </>
-            );
-          }}
+          {({ pages }) => (
+            <>
+              <Incomplete of={pages} />
+              {records.length === 0 && isComplete(...pages) && !entries.hasNextPage && (
+                <Empty>No actions were recorded in this session.</Empty>
+              )}
+              <ol className="timeline">
+                {turnsOf(records).map((turn) => (
+                  <Step
+                    key={turn.entry.decision_id}
+                    turn={turn}
+                    agent={agent}
+                    hasManyUsers={users.length > 1}
+                    settlements={settlements}
+                  />
+                ))}
+              </ol>
+              <More of={entries} />
+              {records.some((entry) => observationOf(entry)?.content === "[OMITTED]") && (
+                <small>
+                  By default, messages and results are not stored.{" "}
+                  <a href="/docs/how-to/prompt-injection.html#investigate-an-attempt">How to store them</a>
+                </small>
+              )}
+            </>
+          )}
         </Loaded>
       </Card>
     </Page>
   );
 }
 
-type StepRow = EntryRow & { source?: Schemas["TaintSource"] | null };
+function isUnsettled({ decision_id, decision }: Entry, settlements: Entry[]): boolean {
+  return !!decision?.reservation && !settlements.some(({ details }) => details?.decision === decision_id);
+}
 
-function Step({ row, agent }: { row: StepRow; agent: string | undefined }) {
+/** Finds the settlements of `records` among those of their user or agent, because a settlement has no session. */
+function useSettlements(tenant: string, records: Entry[]): Entry[] {
+  const calls = records.filter((entry) => entry.decision?.reservation);
+  const ids = calls.map((call) => call.decision_id);
+  function shared(field: "agent" | "user") {
+    const [only, ...others] = new Set(calls.map((call) => call.details?.[field] ?? undefined));
+    return others.length === 0 ? only : undefined;
+  }
+  const user = shared("user");
+  const owner = { tenant, agent: shared("agent"), user: isUserId(user) ? user : undefined };
+  const query = { ...owner, from: calls[0]?.details?.at, kind: "reservation-ended", order: "asc", limit: 100 } as const;
+
+  async function read() {
+    const found: Entry[] = [];
+    let cursor: string | undefined;
+    for (let pages = 0; pages < SETTLEMENT_PAGES_MAX; pages += 1) {
+      const page = await readEntries({ ...query, cursor });
+      found.push(...page.entries.filter(({ details }) => ids.includes(details?.decision ?? "")));
+      if (!page.more || !calls.some((call) => isUnsettled(call, found))) break;
+      cursor = page.cursor;
+    }
+    return found;
+  }
+  const { data = [] } = useRead(["settlements", ids], read, { every: 30_000, enabled: ids.length > 0, keep: true });
+  return data.filter(({ details }) => ids.includes(details?.decision ?? ""));
+}
+
+function sumCharges(entries: Entry[]): Record<string, number> {
+  const sums: Record<string, number> = Object.create(null);
+  for (const [unit, value] of entries.flatMap(({ details }) => Object.entries(details?.charged ?? {})))
+    sums[unit] = (sums[unit] ?? 0) + value;
+  return sums;
+}
+
+interface TotalsProps {
+  filter: Params;
+  records: Entry[];
+  settlements: Entry[];
+  /** True if the session has records that are not loaded. */
+  isPartial: boolean;
+}
+
+function SessionTotals({ filter, records, settlements, isPartial }: TotalsProps) {
+  const decisions = records.flatMap((entry) => entry.decision ?? []);
+  const having = (...verdicts: string[]) => decisions.filter(({ verdict }) => verdicts.includes(verdict)).length;
+  const observed = decisions.filter((decision) => decision.observed).length;
+  const charged = sumCharges([...records, ...settlements]);
+  const lacksCosts = isPartial || records.some((entry) => isUnsettled(entry, settlements));
+  const search = (more: Params = {}) => ({
+    href: address("/decisions", { ...filter, ...more }),
+    isLowerBound: isPartial,
+  });
   return (
-    <li className={toneOf(row.verdict)}>
+    <div className="tiles">
+      <Tile
+        label="Calls"
+        value={records.filter((entry) => entry.decision && !observationOf(entry)).length}
+        {...search()}
+      />
+      <Tile label="Escalated" tone="warn" value={having("escalate")} {...search({ verdict: "escalate" })} />
+      <Tile label="Blocked" tone="bad" value={having("block", "terminate")} {...search({ verdict: "block" })} />
+      {observed > 0 && <Tile label="Not enforced" tone="warn" value={observed} {...search({ observed: "true" })} />}
+      {!!charged.tokens && <Tile label="Tokens" value={charged.tokens} isLowerBound={lacksCosts} />}
+      <Tile label="Cost" value={money(charged, COST_DECIMALS)} isLowerBound={lacksCosts} />
+    </div>
+  );
+}
+
+interface StepProps {
+  turn: Turn;
+  agent: string | undefined;
+  hasManyUsers: boolean;
+  settlements: Entry[];
+}
+
+function Step({ turn: { entry, result, candidates = 0 }, agent, hasManyUsers, settlements }: StepProps) {
+  const row = rowOf(entry);
+  const observation = observationOf(entry);
+  const isFromUser = observation?.from === "user";
+  const approval = entry.decision?.approval;
+  const own = settlements.filter(({ details }) => details?.decision === row.id);
+  const last = own.at(-1);
+  const cost = last
+    ? costOf({ ...last, details: { ...last.details, charged: sumCharges([entry, ...own]) } })
+    : row.cost;
+  return (
+    <li className={isFromUser && entry.decision?.allowed ? "note" : toneOf(row.verdict)}>
       <p className="row">
         <span className="muted">
           <Time at={row.at} />
         </span>
         {row.agent !== agent && <Text>{row.agent}</Text>}
-        {row.kind === "observation" && <span className="muted">read content from</span>}
         <Link href={address(`/decisions/${row.id}`, { tenant: row.tenant })}>
           <strong>
-            <Text>{row.name}</Text>
+            {observation && (isFromUser ? "Message from " : "Content from ")}
+            <Text>{isFromUser ? (row.user?.id ?? "the user") : row.name}</Text>
           </strong>
         </Link>
-        <Badge>{row.verdict}</Badge>
+        {hasManyUsers && !isFromUser && row.user && <Text>{`for ${row.user.id}`}</Text>}
+        {!isRoutine(entry) && <Verdict {...row} />}
+        {approval && <Link href={address(`/approvals/${approval.id}`, { tenant: row.tenant })}>View approval</Link>}
       </p>
-      <Preview {...row} />
-      {row.reason && (
+      {!isFromUser && <Preview {...row} cost={cost} />}
+      {candidates > 1 && <small>This could be the result of any of {candidates} earlier calls.</small>}
+      <Details entry={entry} />
+      {result && (
+        <div className="reason plain">
+          <p className="row">
+            <Link href={address(`/decisions/${result.decision_id}`, { tenant: row.tenant })}>
+              {outcomeOf(result).failed === true ? "Error" : "Result"}
+            </Link>
+            {!isRoutine(result) && <Verdict {...rowOf(result)} />}
+          </p>
+          <Details entry={result} />
+        </div>
+      )}
+    </li>
+  );
+}
+
+/** Returns `true` for content that the agent read unchanged. A rule that only stores it also says `restrict`. */
+function isRoutine(entry: Entry): boolean {
+  const { decision } = entry;
+  if (!observationOf(entry) || !decision?.allowed || decision.observed) return false;
+  const hasOneRule = decision.reasons.length === 1 && !decision.reasons[0]?.detail.includes("; ");
+  return decision.verdict === "allow" || (hasOneRule && decision.obligations.map(({ id }) => id).join() === "log-full");
+}
+
+/** Shows the content of a message or result, and the reason for the record's verdict. */
+function Details({ entry }: { entry: Entry }) {
+  const action = actionOf(entry);
+  const observation = observationOf(entry);
+  const hasContent = observation || action?.kind === "message";
+  const args = action?.args as Record<string, unknown> | null | undefined;
+  const content = hasContent ? (args?.content ?? args?.text ?? args) : undefined;
+  const { reason } = rowOf(entry);
+  return (
+    <>
+      {content === "[OMITTED]" && <small>Not stored</small>}
+      {content !== "[OMITTED]" && content !== undefined && (
+        <div className={observation?.from === "user" ? "message" : "message received"}>
+          <Folded>{typeof content === "string" ? content : (stringify(content) ?? "")}</Folded>
+        </div>
+      )}
+      {reason && !isRoutine(entry) && (
         <p>
-          <Text>{withoutPrefix(row.reason)}</Text>
+          <Text>{withoutPrefix(reason)}</Text>
         </p>
       )}
-      {row.source && <Source source={row.source} />}
-    </li>
+      {entry.decision && entry.details?.source && <Source source={entry.details.source} />}
+    </>
   );
 }
