@@ -12,7 +12,7 @@ Each call of `refund` now runs only if the cluster allows it, and raises `Denied
 
 from .asynchronous import AsyncNethical
 from .client import Nethical
-from .decision import AgentTerminated, Decision, Denied, NeedsApproval
+from .decision import AgentTerminated, Decision, Denied, NeedsApproval, Observed
 from .errors import Misconfigured, NethicalError, Refused, ToolFailed, Unavailable, Withheld
 from .permit import Permit
 from .request import Options, reserve
@@ -26,6 +26,7 @@ __all__ = [
     "NeedsApproval",
     "Nethical",
     "NethicalError",
+    "Observed",
     "Options",
     "Permit",
     "Refused",

@@ -6,7 +6,7 @@ does not understand never allows an action.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -19,6 +19,15 @@ _REASONS_SHOWN_MAX = 3
 
 class Unreadable(Exception):
     """The response is not a valid decision for the request that was sent."""
+
+
+@dataclass(frozen=True)
+class Observed:
+    """A verdict that was recorded but not enforced, because its tenant or rule is in observe mode."""
+
+    verdict: str
+    #: Each reason has a `code` and a `detail`.
+    reasons: Sequence[Mapping[str, Any]]
 
 
 @dataclass(frozen=True)
@@ -46,6 +55,8 @@ class Decision:
     retry_after: float | None = None
     #: True if the decision reserved costs, which must be settled after the action has run.
     is_reserved: bool = False
+    #: Set if the verdict would have been stricter without observe mode.
+    observed: Observed | None = None
     #: The complete response body, as described in the HTTP API reference.
     answer: Mapping[str, Any] = field(default_factory=dict, repr=False)
     #: The request that was decided.
@@ -107,6 +118,7 @@ def read(answer: Mapping[str, Any], request: Mapping[str, Any], supported: froze
         approval=approval,
         retry_after=_seconds(answer),
         is_reserved=allowed and answer.get("reservation") is not None,
+        observed=_observed(answer),
         answer=answer,
         request=request,
     )
@@ -193,6 +205,11 @@ def _pending(answer: Mapping[str, Any]) -> str | None:
     approval = answer.get("approval")
     name = approval.get("id") if isinstance(approval, Mapping) and approval.get("state") == "pending" else None
     return name if isinstance(name, str) else None
+
+
+def _observed(answer: Mapping[str, Any]) -> Observed | None:
+    observed = answer.get("observed")
+    return Observed(str(observed.get("verdict")), _given(observed)) if isinstance(observed, Mapping) else None
 
 
 def _state(answer: Mapping[str, Any]) -> object:

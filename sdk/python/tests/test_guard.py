@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from fake import FakeNode, allows, answers, denies, escalates, problem, settled, waits
 
-from nethical import AgentTerminated, Denied, Misconfigured, NeedsApproval, Nethical, Withheld, reserve
+from nethical import AgentTerminated, Denied, Misconfigured, NeedsApproval, Nethical, Observed, Withheld, reserve
 
 HIDES = answers(verdict="restrict", obligations=[{"id": "redact"}], transform={"path": "args", "value": {"to": "***"}})
 
@@ -103,6 +103,13 @@ def test_a_tool_result_is_inspected_before_the_agent_reads_it() -> None:
     with FakeNode(allows) as node:
         assert node.guard().observe("page", "x" * 200_000)
         assert [len(request["content"]) for request in node.requests] == [200_000]
+
+
+def test_an_observed_verdict_is_visible_but_not_enforced() -> None:
+    reasons = [{"code": "policy", "detail": "no-refunds"}]
+    with FakeNode(answers(observed={"verdict": "block", "reasons": reasons}), allows) as node:
+        assert node.guard().authorize("refund").observed == Observed("block", reasons)
+        assert node.guard().authorize("look").observed is None
 
 
 def test_a_terminate_verdict_ends_the_run() -> None:

@@ -10,6 +10,12 @@ import { NethicalError } from "./errors.js";
 /** A JSON object. */
 export type Json = Record<string, unknown>;
 
+/** A verdict that was recorded but not enforced, because its tenant or rule is in observe mode. */
+export interface Observed {
+  readonly verdict: string;
+  readonly reasons: readonly { readonly code: string; readonly detail: string }[];
+}
+
 /** The cluster's decision about one action. */
 export interface Decision {
   readonly requestId: string;
@@ -29,6 +35,8 @@ export interface Decision {
   readonly retryAfterMs?: number | undefined;
   /** True if the decision reserved costs, which must be settled after the action has run. */
   readonly isReserved: boolean;
+  /** Set if the verdict would have been stricter without observe mode. */
+  readonly observed?: Observed | undefined;
   /** The complete response body, as described in the HTTP API reference. */
   readonly answer: Json;
   /** The request that was decided. */
@@ -95,6 +103,7 @@ export function read(answer: Json, request: Json, supported: ReadonlySet<string>
     approval,
     retryAfterMs: wait(answer),
     isReserved: isGranted && answer.reservation !== undefined,
+    observed: observedIn(answer),
     answer,
     request,
   };
@@ -166,6 +175,12 @@ function reasons(answer: Json): string {
 /** Returns the reasons listed in the response. */
 function given(answer: Json): Json[] {
   return Array.isArray(answer.reasons) ? answer.reasons.filter(isObject) : [];
+}
+
+function observedIn({ observed }: Json): Observed | undefined {
+  if (!isObject(observed)) return undefined;
+  const reasons = given(observed).map(({ code, detail = "" }) => ({ code: String(code), detail: String(detail) }));
+  return { verdict: String(observed.verdict), reasons };
 }
 
 function isOver(answer: Json): boolean {

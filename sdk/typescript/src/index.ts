@@ -3,7 +3,7 @@
 export type { AdapterOptions, Pause } from "./adapter.js";
 export { governModel, governTools } from "./ai.js";
 export { Nethical, type Permit, type Settings } from "./client.js";
-export { AgentTerminated, Denied, NeedsApproval, type Decision } from "./decision.js";
+export { AgentTerminated, Denied, NeedsApproval, type Decision, type Observed } from "./decision.js";
 export { Misconfigured, NethicalError, Refused, ToolFailed, Unavailable, Withheld } from "./errors.js";
 export { langchainMiddleware } from "./langchain.js";
 export { governServer } from "./mcp.js";
