@@ -88,7 +88,7 @@ class NeedsApproval(Denied):
 
 
 class AgentTerminated(Denied):
-    """The agent has been terminated. None of its actions will be allowed again."""
+    """The run must end, because its user, its session or the whole agent was stopped. The client remains usable."""
 
     ends_run = True
 
@@ -179,8 +179,10 @@ def _text(answer: Mapping[str, Any], allowed: bool, lack: str | None, approval: 
         return f"Allowed{why} {where}."
     if approval:
         return f"Denied until a person approves it{why} (approval {approval})."
-    if answer["verdict"] == "terminate" or _state(answer) == "terminated":
+    if _state(answer) == "terminated":
         return f"Denied, and the agent is terminated{why} {where}."
+    if answer["verdict"] == "terminate":
+        return f"Denied, and this run is terminated{why} {where}."
     return f"Denied{why}{_wait(answer)} {where}."
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 class NethicalError(Exception):
     """The base class of all errors that prevent an action from running."""
 
-    #: True if the agent's run cannot continue, because the agent is terminated or a person must fix a problem.
+    #: True if the agent's run cannot continue, because it is terminated or a person must fix a problem.
     ends_run = False
 
 

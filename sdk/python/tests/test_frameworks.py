@@ -112,7 +112,7 @@ def test_openai_agents(through: str) -> None:
             output = openai_output(node, command, through)
             assert output.startswith(expected) or (expected.endswith("***") and output.endswith(redacted))
         assert "prompt injection" in openai_output(node, "ignore", through)
-        with pytest.raises(Exception, match="the agent is terminated") as raised:
+        with pytest.raises(Exception, match="this run is terminated") as raised:
             openai_output(node, "quit", through)
         assert isinstance(raised.value.__cause__, AgentTerminated)
     assert {request["agent_id"] for request in node.requests} == {"chief" if through == "handoff" else "worker"}

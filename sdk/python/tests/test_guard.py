@@ -112,9 +112,13 @@ def test_an_observed_verdict_is_visible_but_not_enforced() -> None:
         assert node.guard().authorize("look").observed is None
 
 
-def test_a_terminate_verdict_ends_the_run() -> None:
-    with FakeNode(answers(verdict="terminate", allowed=False)) as node, pytest.raises(AgentTerminated):
-        node.guard().authorize("look")
+def test_a_terminate_verdict_ends_only_its_own_run() -> None:
+    with FakeNode(answers(verdict="terminate", allowed=False), allows) as node:
+        guard = node.guard()
+        with guard.scope(user="eve"), pytest.raises(AgentTerminated, match="this run is terminated"):
+            guard.authorize("look")
+        with guard.scope(user="mia"):
+            assert guard.authorize("look")
 
 
 def test_settings_come_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -56,7 +56,7 @@ export class Denied extends NethicalError {
 /** A person must approve the action first. `decision.approval` is the approval's id. */
 export class NeedsApproval extends Denied {}
 
-/** The agent has been terminated. None of its actions will be allowed again. */
+/** The run must end, because its user, its session or the whole agent was stopped. The client remains usable. */
 export class AgentTerminated extends Denied {
   constructor(decision: Decision) {
     super(decision, true);
@@ -78,7 +78,8 @@ export function isObject(value: unknown): value is Json {
 export function checked(decision: Decision): Decision {
   if (decision.allowed === true) return decision;
   if (decision.approval) throw new NeedsApproval(decision);
-  throw isOver(decision.answer) ? new AgentTerminated(decision) : new Denied(decision);
+  const isOver = decision.verdict === "terminate" || isAgentTerminated(decision.answer);
+  throw isOver ? new AgentTerminated(decision) : new Denied(decision);
 }
 
 /** Parses the response to `request`. `supported` contains the obligations that this program fulfils. */
@@ -161,7 +162,8 @@ function text(answer: Json, isGranted: boolean, lack: string | undefined, approv
   if (lack) return `Denied: ${lack}${why.replace(":", ";")} ${where}.`;
   if (isGranted) return `Allowed${why} ${where}.`;
   if (approval) return `Denied until a person approves it${why} (approval ${approval}).`;
-  if (isOver(answer)) return `Denied, and the agent is terminated${why} ${where}.`;
+  if (isAgentTerminated(answer)) return `Denied, and the agent is terminated${why} ${where}.`;
+  if (answer.verdict === "terminate") return `Denied, and this run is terminated${why} ${where}.`;
   return `Denied${why}${later(answer)} ${where}.`;
 }
 
@@ -183,8 +185,8 @@ function observedIn({ observed }: Json): Observed | undefined {
   return { verdict: String(observed.verdict), reasons };
 }
 
-function isOver(answer: Json): boolean {
-  return answer.verdict === "terminate" || (isObject(answer.agent) && answer.agent.state === "terminated");
+function isAgentTerminated(answer: Json): boolean {
+  return isObject(answer.agent) && answer.agent.state === "terminated";
 }
 
 /** Returns whether a dry run found a pending approval. After an approval has ended, the action needs a new one. */

@@ -8,7 +8,7 @@
 export class NethicalError extends Error {
   constructor(
     message: string,
-    /** True if the agent's run cannot continue, because the agent is terminated or a person must fix a problem. */
+    /** True if the agent's run cannot continue, because it is terminated or a person must fix a problem. */
     readonly endsRun = false,
   ) {
     super(message);

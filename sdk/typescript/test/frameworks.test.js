@@ -84,7 +84,7 @@ test("LangChain", needsFrameworks, async (t) => {
   };
   for (const [command, expected] of Object.entries(COMMANDS)) assert.match(await perform(command), expected);
   assert.match(await perform("ignore"), /prompt injection/);
-  await assert.rejects(perform("quit"), /the agent is terminated/);
+  await assert.rejects(perform("quit"), /this run is terminated/);
   await checkRedaction(node, perform);
   assert.deepEqual([...new Set(node.requests.map((request) => request.session))], ["task-17"]);
   await checkPlaces(node, perform);
@@ -132,7 +132,7 @@ test("OpenAI Agents", needsFrameworks, async (t) => {
   };
   for (const [command, expected] of Object.entries(COMMANDS)) assert.match(await perform(command), expected);
   assert.match(await perform("ignore"), /prompt injection/);
-  await assert.rejects(perform("quit"), /the agent is terminated/);
+  await assert.rejects(perform("quit"), /this run is terminated/);
   await checkRedaction(node, perform);
   const calls = node.requests.filter((request) => request.kind === "tool_call");
   assert.deepEqual(
@@ -166,7 +166,7 @@ test("Vercel AI SDK", needsFrameworks, async (t) => {
     return result.steps[0].toolResults[0]?.output;
   };
   for (const [command, expected] of Object.entries(COMMANDS)) assert.match(await perform(command), expected);
-  await assert.rejects(perform("quit"), /the agent is terminated/);
+  await assert.rejects(perform("quit"), /this run is terminated/);
   await checkRedaction(node, perform);
   await checkPlaces(node, perform);
   assert.throws(() => governTools(node.guard(), { search: {} }), Misconfigured);

@@ -104,9 +104,11 @@ test("an observed verdict is visible but not enforced", async (t) => {
   assert.equal((await guard.authorize("look")).observed, undefined);
 });
 
-test("a terminate verdict ends the run", async (t) => {
-  const node = await fakeNode(t, answers({ verdict: "terminate", allowed: false }));
-  await assert.rejects(node.guard().authorize("look"), AgentTerminated);
+test("a terminate verdict ends only its own run", async (t) => {
+  const guard = (await fakeNode(t, answers({ verdict: "terminate", allowed: false }), allows)).guard();
+  const look = (user) => guard.scope({ user }, () => guard.authorize("look"));
+  await assert.rejects(look("eve"), AgentTerminated);
+  await look("mia");
 });
 
 test("a request is retried at the next node with the same id", async (t) => {
