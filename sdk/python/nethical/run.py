@@ -36,14 +36,17 @@ class Run:
             if role == "user" and not scope.current().delegated and (text := _text(content)):
                 self._prompts.insert(0, text)
 
-    def session(self, conversation: str | None) -> str:
-        """Return the scope's session, or the framework's conversation id, or an id unique to this run and user."""
+    def session(self, conversation: str | None) -> str | None:
+        """Return the scope's session, or the framework's conversation id, or else this run's own id.
+
+        A run with a user gets no id of its own, because the cluster then keeps the user's taint across runs.
+        """
         current = scope.current()
-        return current.session or conversation or f"run-{uuid.uuid5(self._id, current.user_id or '')}"
+        return current.session or conversation or (None if current.user else f"run-{self._id}")
 
     def check_session(self, conversation: str | None, setting: str) -> None:
         """Raise `Misconfigured` if a tool call would be decided without the history of its conversation."""
-        if self.has_history and not (scope.current().session or conversation):
+        if self.has_history and not (scope.current().session or conversation or scope.current().user):
             raise Misconfigured(
                 "this run may continue an earlier conversation, but has no session: "
                 f"run every turn inside `with guard.scope(session=…)`, or set {setting}"
@@ -57,7 +60,7 @@ class Run:
         """Report each new user message once to the current session. Raises `Denied` if the cluster blocks one."""
         if not self.is_for_current_user():
             return
-        key = (client.name(), scope.current().session)
+        key = (client.name(), scope.current().session or scope.current().user_id)
         # Parallel tool calls wait here, so that none is decided before the cluster has seen the messages.
         with self._lock, scope.changed(sub_agent=None):
             for prompt in self._prompts[self._reported.setdefault(key, 0) :]:

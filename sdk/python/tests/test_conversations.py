@@ -79,6 +79,14 @@ def test_each_run_without_a_conversation_id_has_its_own_session(node: FakeNode, 
     assert len({request["session"] for request in node.requests}) == 2
 
 
+def test_a_user_without_a_conversation_id_keeps_one_history(node: FakeNode, chat: Any) -> None:
+    with node.guard().scope(user="mia"):
+        asyncio.run(chat("hi"))
+        asyncio.run(chat(HISTORY))
+    assert len(node.tool_calls) == 4
+    assert all(request["context"]["user"] == "mia" and not request.get("session") for request in node.requests)
+
+
 def test_a_continued_conversation_needs_a_session(node: FakeNode, chat: Any) -> None:
     with pytest.raises(Exception, match=r"guard.scope\(session="):
         asyncio.run(chat(HISTORY))
@@ -165,7 +173,7 @@ def test_a_nested_run_for_another_user_does_not_inherit_the_trace_group(node: Fa
 
     with guard.scope(user="mia"):
         asyncio.run(agents.Runner.run(guard.openai(openai_agent("chief", ask)), "hi"))
-    outer, inner = (call["session"] for call in node.tool_calls)
+    outer, inner = (call.get("session") for call in node.tool_calls)
     assert outer == "chat-1" != inner
 
 
