@@ -264,7 +264,7 @@ async def _before(client: Client, observe: bool, data: ToolInputGuardrailData) -
         with active.acting_as(data.agent):
             if observe:
                 await client.aio.run(active.run.report_prompts, client)
-            permit = await Permit(client, call.tool_name, args, {}).__aenter__()
+            permit = await Permit(client, call.tool_name, args, {}).start()
     except NeedsApproval as error:
         return ToolGuardrailFunctionOutput.reject_content(str(error), {"approval": error.decision.approval})
     except NethicalError as error:
@@ -284,7 +284,7 @@ async def _before(client: Client, observe: bool, data: ToolInputGuardrailData) -
 async def _leave(call: Any) -> None:
     """Release the tool call's reservation under concurrency limits."""
     if permit := vars(call).pop(_PERMIT, None):
-        await permit.__aexit__(None, None, None)
+        await permit.finish()
 
 
 async def _after(client: Client, data: ToolOutputGuardrailData, observe: bool) -> ToolGuardrailFunctionOutput:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Mapping
-from types import TracebackType
+from contextlib import ExitStack
 from typing import Any
 
 from .decision import Decision
 from .errors import NethicalError
 from .interface import Client
 from .request import Options, reserve
+from .scope import changed
 
 _LOG = logging.getLogger("nethical")
 
@@ -19,13 +20,15 @@ _LOG = logging.getLogger("nethical")
 class Permit:
     """Permission to run one block, for use with `with` or `async with`.
 
-    The action counts against concurrency limits until the block exits.
+    The action counts against concurrency limits until the block exits. Runs that start in the block are
+    delegated: their input is not reported as the user's.
     """
 
     def __init__(self, client: Client, name: str, args: Mapping[str, Any] | None, options: Options) -> None:
         self._client, self._name, self._args = client, name, args
         self._options: Options = {**options, "cost": _with_place(options.get("cost") or {}, client.ttl_s)}
         self._used: Mapping[str, float] | None = {}
+        self._scope = ExitStack()
         self.decision: Decision
 
     @property
@@ -43,11 +46,14 @@ class Permit:
 
     def __enter__(self) -> Permit:
         self.decision = self._client.authorize(self._name, self._args, **self._options)
+        self._scope.enter_context(changed(delegated=True))
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
+        self._scope.close()
+        self._settle()
+
+    def _settle(self) -> None:
         if not self.decision.is_reserved:
             return
         try:
@@ -57,14 +63,23 @@ class Permit:
             _LOG.error("failed to settle decision %s with usage %s: %s", self.decision.decision_id, self._used, failure)
 
     async def __aenter__(self) -> Permit:
+        await self.start()
+        self._scope.enter_context(changed(delegated=True))
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self._scope.close()
+        await self.finish()
+
+    async def start(self) -> Permit:
+        """Authorize the action without changing the scope, for an adapter that cannot enclose it in a block."""
         self.decision = await self._client.aio.authorize(self._name, self._args, **self._options)
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def finish(self) -> None:
+        """Settle an action after `start`. The settlement completes even if the task is cancelled."""
         if self.decision.is_reserved:
-            await asyncio.shield(self._client.aio.run(self.__exit__, kind, error, trace))
+            await asyncio.shield(self._client.aio.run(self._settle))
 
 
 def _with_place(cost: Mapping[str, Any], ttl_s: int) -> dict[str, Any]:

@@ -7,7 +7,6 @@ import inspect
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
-from . import scope
 from .errors import Misconfigured
 from .interface import Client
 from .permit import Permit
@@ -32,8 +31,7 @@ def governed(
             call = shape.call(args, named)
             async with Permit(client, own_name, call.shown, options) as permit:
                 try:
-                    with scope.changed(delegated=True):
-                        result = await function(*call.bound_with(permit.args).args, **call.bound.kwargs)
+                    result = await function(*call.bound_with(permit.args).args, **call.bound.kwargs)
                 except Exception as error:
                     if observe:
                         await client.aio.check_error(own_name, error, session, args=permit.args)
@@ -47,8 +45,7 @@ def governed(
             call = shape.call(args, named)
             with Permit(client, own_name, call.shown, options) as permit:
                 try:
-                    with scope.changed(delegated=True):
-                        result = function(*call.bound_with(permit.args).args, **call.bound.kwargs)
+                    result = function(*call.bound_with(permit.args).args, **call.bound.kwargs)
                 except Exception as error:
                     if observe:
                         client.check_error(own_name, error, session, args=permit.args)

@@ -101,6 +101,18 @@ def test_only_the_new_message_is_reported_and_comes_first(node: FakeNode, chat: 
     assert {request["session"] for request in node.requests} == {"chat-1"}
 
 
+def test_the_input_of_a_run_inside_an_action_is_not_reported(node: FakeNode, chat: Any) -> None:
+    async def serve() -> None:
+        with node.guard().action("summarize"):
+            await chat("an email")
+        async with node.guard().action("summarize"):
+            await chat("a document")
+        await chat("hi")
+
+    asyncio.run(serve())
+    assert node.prompts == ["hi"]
+
+
 def test_no_tool_runs_after_a_blocked_message(node: FakeNode, chat: Any) -> None:
     async def outcome() -> Any:
         return await asyncio.gather(chat("hi"), return_exceptions=True)
