@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import dataclasses
+import logging
 import os
 import threading
 import time
@@ -18,12 +19,13 @@ from .asynchronous import AsyncNethical
 from .backoff import pauses
 from .cluster import Cluster
 from .decision import Decision, Denied, Unreadable, is_still_pending, read, repeated
-from .errors import Misconfigured, NethicalError, Refused, ToolFailed, Withheld
+from .errors import Misconfigured, NethicalError, Refused, ToolFailed, Unavailable, Withheld
+from .fail_open import FailOpen
 from .node import Reply
 from .permit import Permit
 from .profile import connection
 from .request import Options, action, announced, new_id, plain, result_context
-from .scope import Facts, Scope, User, current, entered, with_facts
+from .scope import Facts, Scope, User, current, entered, failing_closed, with_facts
 from .tool import governed
 
 if TYPE_CHECKING:
@@ -31,6 +33,8 @@ if TYPE_CHECKING:
 
 C = TypeVar("C")
 F = TypeVar("F", bound=Callable[..., Any])
+
+_LOG = logging.getLogger("nethical")
 
 
 class Nethical:
@@ -54,6 +58,7 @@ class Nethical:
         deadline: float = 15.0,
         attempt: float = 2.5,
         ttl_s: int = 600,
+        fail_open: bool = False,
     ) -> None:
         """Create a client for the given endpoints, tenant and agent.
 
@@ -63,9 +68,13 @@ class Nethical:
         - `deadline`: the maximum time to obtain a decision, including retries, in seconds.
         - `attempt`: the timeout of a single attempt, in seconds, after which the client tries another node.
         - `ttl_s`: the lifetime of the reservation for a model call or tool call, in seconds (at most 3600).
+        - `fail_open`: allow actions without a decision while the whole cluster is down, and log each of them.
         """
+        if not isinstance(fail_open, bool):
+            raise Misconfigured(f"`fail_open` is {fail_open!r}: pass True or False")
         found = connection(endpoints, key, tenant)
-        self._cluster = Cluster(found.endpoints, found.key, deadline, attempt, found.ca)
+        self._cluster = Cluster(found.endpoints, found.key, deadline, attempt, found.ca, detect_outages=fail_open)
+        self._fail_open = FailOpen() if fail_open else None
         self._key = found.key
         self.tenant = found.tenant
         # The tenant can be omitted if there is an API key, because the key identifies its tenant.
@@ -94,7 +103,7 @@ class Nethical:
     @contextmanager
     def scope(
         self, *, user: User | EllipsisType = ..., session: str | None = None, facts: Facts | None = None,
-        delegated: bool = False,
+        delegated: bool = False, fail_closed: bool = False,
     ) -> Iterator[None]:  # fmt: skip
         """Describe the request that a `with` block serves, for all clients, decorators and adapters.
 
@@ -103,11 +112,12 @@ class Nethical:
         - `facts`: a mapping, or a sync or async function `(tool, args)` that returns one for each tool call.
           Rules read it as `context.facts`.
         - `delegated`: the input of runs in the block is not the user's text, so adapters do not report it.
+        - `fail_closed`: calls in the block need a decision even if the client has `fail_open`.
 
         A nested scope inherits omitted values, but not the session or facts of a different user. Raises
         `Misconfigured` for a malformed value, including `user=None`.
         """
-        with entered(current().nested(user, session, facts, delegated)):
+        with entered(current().nested(user, session, facts, delegated)), failing_closed(fail_closed):
             yield
 
     def _session(self, scope: Scope) -> str | None:
@@ -175,7 +185,8 @@ class Nethical:
     def resubmit(self, decision: Decision) -> Decision:
         """Submit an escalated action again. Returns `decision` if its approval is still pending."""
         request = {**decision.request, "request_id": new_id()}
-        return decision if self._still_waits(request) else self._decided("/v1/decisions", request)
+        with failing_closed():
+            return decision if self._still_waits(request) else self._decided("/v1/decisions", request)
 
     def _still_waits(self, request: Mapping[str, Any]) -> bool:
         """Check whether an approval is still pending, using a dry run, which records nothing and permits no action."""
@@ -261,10 +272,18 @@ class Nethical:
     def send_outcome(self, decision: Decision, outcome: Mapping[str, Any]) -> None:
         """Settle an action with a body of `POST /v1/decisions/{id}/outcome`, such as a model's `usage`.
 
-        Raises `Refused` if the cluster rejects the outcome, and `Unavailable` if no node responds.
+        Raises `Refused` if the cluster rejects the outcome, and `Unavailable` if no node responds. With
+        `fail_open`, an outage is only logged.
         """
+        if decision.failed_open:
+            return
         path = f"/v1/decisions/{decision.decision_id}/outcome"
-        self._cluster.ask(path, outcome, decision.request_id, _settled, about=decision.request)
+        try:
+            self._cluster.ask(path, outcome, decision.request_id, _settled, about=decision.request)
+        except Unavailable as error:
+            if not error.is_outage:
+                raise
+            _LOG.error("failed to settle decision %s with %s: %s", decision.decision_id, outcome, error.why)
 
     @overload
     def tool(self, function: F, /) -> F: ...
@@ -322,7 +341,10 @@ class Nethical:
                 return read(reply.body, request, self._supported_obligations)
             return repeated(reply.body, request)
 
-        decision = self._cluster.ask(path, request, str(request["request_id"]), parse_reply)
+        def ask() -> Decision:
+            return self._cluster.ask(path, request, str(request["request_id"]), parse_reply)
+
+        decision = self._fail_open.decide(request, ask) if self._fail_open else ask()
         tracing.note(decision)
         return decision
 

@@ -17,6 +17,7 @@ from typing import Any, TypeVar
 from .breaker import Failure
 from .decision import Unreadable
 from .errors import Misconfigured, Refused, Unavailable
+from .health import QUORUM_CODES, Health, HealthMonitor
 from .node import Absent, Lost, Node, Reply
 from .routes import Outage, Routes, Walk
 
@@ -46,13 +47,15 @@ class Cluster:
     """Sends requests to the known nodes of a cluster, with retries. It is thread-safe."""
 
     def __init__(
-        self, endpoints: Sequence[str], key: str | None, deadline: float, attempt: float, ca: str | None = None
-    ) -> None:
+        self, endpoints: Sequence[str], key: str | None, deadline: float, attempt: float, ca: str | None = None,
+        detect_outages: bool = False,
+    ) -> None:  # fmt: skip
         if not endpoints:
             raise Misconfigured("no endpoints: pass a URL such as 'http://127.0.0.1:8001' or set NETHICAL_ENDPOINT")
         self._routes = Routes(endpoints, key, attempt, ca)
         self._deadline, self._attempt = deadline, attempt
         self._was_reached = False
+        self._monitor = HealthMonitor(self._routes, attempt) if detect_outages else None
 
     def ask(
         self,
@@ -73,11 +76,17 @@ class Cluster:
         if body is not None and len(body) > _BODY_BYTES_MAX:
             detail = f"the request has {len(body)} bytes; at most {_BODY_BYTES_MAX} are accepted"
             raise Refused("too-large", detail, "Send less content.", request_id)
+
+        health = self._monitor.current() if self._monitor else Health.UP
+        if health is Health.UNREACHABLE:
+            raise Unavailable("no node is reachable", request_id, maybe_decided=False, is_outage=True)
+
+        codes: set[str] = set()
         until, maybe_decided, why = time.monotonic() + self._deadline, False, "the deadline has passed"
         try:
             walk = self._routes.begin(about or request or {})
         except Outage as outage:
-            raise Unavailable(str(outage), request_id, maybe_decided=False) from None
+            raise Unavailable(str(outage), request_id, maybe_decided=False, is_outage=self._is_outage(codes)) from None
         while (left := until - time.monotonic()) > 0:
             begun = time.monotonic()
             try:
@@ -90,6 +99,7 @@ class Cluster:
                     walk.node.breaker.close()
                     walk, why = redirected, str(reply.body.get("detail"))
                     continue
+                codes.add(str(reply.body.get("code", "")))
                 trouble = _classify(reply, walk.node, maybe_decided)
             except (Refused, Unavailable):
                 walk.node.breaker.close()
@@ -100,6 +110,10 @@ class Cluster:
                 trouble = _Trouble(Failure.LOST, str(error), maybe_decided=True)
             why, maybe_decided = trouble.why, maybe_decided or trouble.maybe_decided
             walk = self._routes.failed(walk, trouble.failure, why, begun)
+            if health is Health.NO_QUORUM and codes & QUORUM_CODES:
+                if self._is_outage(codes):
+                    break
+                health = Health.UP
             # If the client has never reached any node, the address is probably wrong, so give up early.
             if not self._was_reached and walk.absences == walk.failures >= 2 * len(walk.route):
                 break
@@ -111,7 +125,10 @@ class Cluster:
                 break
             walk = advanced
         walk.give_up()
-        raise Unavailable(why, request_id, maybe_decided)
+        raise Unavailable(why, request_id, maybe_decided, self._is_outage(codes))
+
+    def _is_outage(self, codes: set[str]) -> bool:
+        return self._monitor is not None and self._monitor.confirms_outage(codes)
 
 
 def _pause(walk: Walk) -> float:

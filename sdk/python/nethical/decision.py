@@ -57,6 +57,8 @@ class Decision:
     is_reserved: bool = False
     #: Set if the verdict would have been stricter without observe mode.
     observed: Observed | None = None
+    #: True if the client allowed the action itself during an outage. `decision_id` is then empty.
+    failed_open: bool = False
     #: The complete response body, as described in the HTTP API reference.
     answer: Mapping[str, Any] = field(default_factory=dict, repr=False)
     #: The request that was decided.

@@ -34,7 +34,10 @@ class Refused(NethicalError):
 class Unavailable(NethicalError):
     """No node returned a decision before the deadline."""
 
-    def __init__(self, why: str, request_id: str, maybe_decided: bool) -> None:
+    def __init__(self, why: str, request_id: str, maybe_decided: bool, is_outage: bool = False) -> None:
+        self.why = why
+        #: True if health checks confirmed that the cluster is down. Only a client with `fail_open` runs them.
+        self.is_outage = is_outage
         self.request_id = request_id
         #: True if the cluster may have made a decision. A retry with the same request id returns that decision.
         self.maybe_decided = maybe_decided

@@ -39,6 +39,8 @@ _RAW_USAGE = {"openai": "token_usage", "anthropic": "usage"}
 _MODEL_PARAMETERS = ("model_kwargs", "extra_body", "kwargs")
 #: The key under which LangGraph passes a graph's checkpointer to its nodes.
 _CHECKPOINTER = "__pregel_checkpointer"
+#: The key under which LangGraph marks the first step of a resumed run, whose calls may be waiting for approval.
+_RESUMING = "__pregel_resuming"
 
 #: True if resuming the current tool call, or one that encloses it, would also repeat other tool calls.
 _has_siblings: ContextVar[bool] = ContextVar("nethical_has_siblings", default=False)
@@ -178,7 +180,7 @@ def _tool_scope(request: ToolCallRequest) -> Iterator[None]:
     is_alone = step_of(config).has_own_task or _is_only_call(request)
     token = _has_siblings.set(_has_siblings.get() or not is_alone)
     try:
-        with _scope(config):
+        with _scope(config), scope.failing_closed(bool(config.get("configurable", {}).get(_RESUMING))):
             yield
     finally:
         _has_siblings.reset(token)

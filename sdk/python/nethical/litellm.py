@@ -52,7 +52,7 @@ class Guardrail(CustomGuardrail):  # type: ignore[misc]
 
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings)
-        self._guard = Nethical()
+        self._guard = Nethical(fail_open=settings.get("unreachable_fallback") == "fail_open")
         self._calls: dict[str, ModelCall] = {}
         self._warned: set[str] = set()
 

@@ -6,6 +6,7 @@ must be installable with all of them.
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import selectors
@@ -15,6 +16,7 @@ from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException, HTTPSConnection, RemoteDisconnected
+from socket import gaierror
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -24,17 +26,28 @@ from .errors import Misconfigured
 
 #: Connection timeout in seconds, after which the next node is tried.
 _CONNECT_WAIT = 1.0
+#: The HTTP statuses with which a proxy reports that it cannot reach a node.
+GATEWAY_ERRORS = (502, 503, 504)
 _IDLE_MAX = 32
 _ANSWER_BYTES_MAX = 8 * 1024 * 1024
 #: Prefer `poll`, because `select` fails for large file descriptors. Windows only has `select`.
 _Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
 
 
-class Absent(Exception):
+class TransportError(Exception):
+    """An attempt got no response from a node."""
+
+    def __init__(self, why: str, is_down: bool = False) -> None:
+        #: True if the node seems to be down. False for TLS errors, unexpected responses and a lack of local resources.
+        self.is_down = is_down
+        super().__init__(why)
+
+
+class Absent(TransportError):
     """No node is reachable at the address, so the request had no effect. The message suggests a fix."""
 
 
-class Lost(Exception):
+class Lost(TransportError):
     """The request was sent, but no response arrived. The cluster may have decided it."""
 
 
@@ -81,7 +94,7 @@ class Node:
                 connection = connection or self._connected(min(wait, _CONNECT_WAIT))
             except Absent as error:
                 if was_sent:  # The node may have crashed after making the decision.
-                    raise Lost(str(error)) from error
+                    raise Lost(str(error), error.is_down) from error
                 raise
             try:
                 return self._exchange(connection, method, path, body, until)
@@ -97,7 +110,7 @@ class Node:
 
     def _lost(self, error: Exception, wait: float) -> Exception:
         if isinstance(error, TimeoutError):
-            return Lost(f"{self.url} did not respond within {wait:.1f} s")
+            return Lost(f"{self.url} did not respond within {wait:.1f} s", is_down=True)
         if isinstance(error, HTTPException):
             return Absent(f"{self.url} did not respond with HTTP: check the port, and whether it requires https://")
         return Lost(f"{self.url}: {error}")
@@ -130,7 +143,7 @@ class Node:
         if b"https://" in data and not self._tls:
             raise Absent(f"{self.url} requires TLS: use https:// instead of http://")
         if status >= 500:
-            raise Lost(f"{self.url} returned HTTP {status} without error details")
+            raise Lost(f"{self.url} returned HTTP {status} without error details", status in GATEWAY_ERRORS)
         raise Absent(f"{self.url} is not a Nethical node: got HTTP {status} without JSON; check the host and port")
 
     def _kept(self) -> HTTPConnection | None:
@@ -153,7 +166,7 @@ class Node:
             connection.connect()
         except (OSError, ValueError) as error:
             connection.close()
-            raise Absent(f"{self.url} {_absence(error)}") from error
+            raise Absent(f"{self.url} {_absence(error)}", _is_down(error)) from error
         return connection
 
 
@@ -167,6 +180,11 @@ def _is_dropped(connection: HTTPConnection) -> bool:
 def _left(until: float) -> float:
     """Return the remaining time in seconds. It is never zero, which would make a socket non-blocking."""
     return max(until - time.monotonic(), 0.001)
+
+
+def _is_down(error: Exception) -> bool:
+    has_no_route = getattr(error, "errno", None) in (errno.EHOSTUNREACH, errno.ENETUNREACH)
+    return has_no_route or isinstance(error, (ConnectionRefusedError, TimeoutError, gaierror))
 
 
 def _absence(error: Exception) -> str:

@@ -130,6 +130,8 @@ class _ActiveRun:
     conversation: str | None
     #: The client of the first governed agent, which provides the agent id of the whole run.
     client: Client | None = None
+    #: If true, tool calls do not fail open, because they may be waiting for approval.
+    may_be_resumed: bool = False
 
     def client_or(self, client: Client) -> Client:
         self.client = self.client or client
@@ -151,7 +153,7 @@ _active: ContextVar[_ActiveRun | None] = ContextVar("nethical_openai_run", defau
 
 def _active_run() -> _ActiveRun:
     """Return the current run. Its input and history are unknown if a custom runner has started it."""
-    return _active.get() or _ActiveRun(Run(has_history=True), None)
+    return _active.get() or _ActiveRun(Run(has_history=True), None, may_be_resumed=True)
 
 
 async def _run(self: AgentRunner, starting_agent: Any, input: Any, **options: Any) -> Any:
@@ -171,6 +173,7 @@ def _running(agent: Any, input: Any, options: Mapping[str, Any]) -> Iterator[Non
     if active is None or not active.includes(agent):
         has_history = isinstance(input, RunState) or bool(options.get("previous_response_id"))
         active = _ActiveRun(Run(_messages(input), has_history=has_history), _conversation(input, options))
+    active.may_be_resumed |= isinstance(input, RunState)
     if isinstance(agent.input_guardrails, _Marked):
         active.client_or(agent.input_guardrails.client)
 
@@ -264,7 +267,8 @@ async def _before(client: Client, observe: bool, data: ToolInputGuardrailData) -
         with active.acting_as(data.agent):
             if observe:
                 await client.aio.run(active.run.report_prompts, client)
-            permit = await Permit(client, call.tool_name, args, {}).start()
+            with scope.failing_closed(active.may_be_resumed):
+                permit = await Permit(client, call.tool_name, args, {}).start()
     except NeedsApproval as error:
         return ToolGuardrailFunctionOutput.reject_content(str(error), {"approval": error.decision.approval})
     except NethicalError as error:

@@ -78,6 +78,10 @@ class Routes:
         self._redirects: OrderedDict[Key, Sequence[Node]] = OrderedDict()
         self._leaders: OrderedDict[Key, str] = OrderedDict()
 
+    def nodes(self) -> list[Node]:
+        """Return the configured nodes and those that redirects have named."""
+        return [*self.configured, *self._learned.values()]
+
     def begin(self, about: Mapping[str, Any]) -> Walk:
         """Start a call for the tenant and agent of a request.
 

@@ -36,6 +36,8 @@ class Scope:
     sub_agent: str | None = None
     #: True if a model or tool, not the user, writes the input of runs that start in this scope.
     delegated: bool = False
+    #: True if calls need a decision even if their client fails open.
+    fail_closed: bool = False
 
     @property
     def user_id(self) -> str | None:
@@ -102,6 +104,11 @@ def entered(scope: Scope) -> Iterator[None]:
 def changed(**changes: Any) -> AbstractContextManager[None]:
     """Replace attributes of the current scope for a block, without validation."""
     return entered(replace(current(), **changes))
+
+
+def failing_closed(condition: bool = True) -> AbstractContextManager[None]:
+    """Disable `fail_open` for a block if `condition` is true. An inner block cannot enable it again."""
+    return changed(fail_closed=condition or current().fail_closed)
 
 
 def with_facts(tool: str, args: Mapping[str, Any] | None, options: Options) -> Options:

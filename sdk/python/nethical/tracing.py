@@ -28,3 +28,5 @@ def note(decision: Decision) -> None:
         span = get_current_span()
         span.set_attribute("nethical.decision.id", decision.decision_id)
         span.set_attribute("nethical.decision.verdict", decision.verdict)
+        if decision.failed_open:
+            span.set_attribute("nethical.decision.failed_open", True)

@@ -13,6 +13,9 @@ from nethical import Nethical
 Answer = tuple[int, Any]
 #: A script entry that closes the connection without a response.
 CUT: Answer = (0, None)
+#: The response of a proxy whose nodes are down.
+DOWN: Answer = (503, b"no healthy upstream")
+READY: Answer = (200, {"ready": True})
 SECRET = "hunter2"
 NOTICE = "Values were redacted."
 
@@ -85,6 +88,8 @@ class FakeNode:
         self.traces: list[str | None] = []
         #: The URL of the leader to report in the `Nethical-Leader` header.
         self.leader: str | None = None
+        #: The response to health checks.
+        self.health = READY
         node = self
 
         class Handler(BaseHTTPRequestHandler):
@@ -97,7 +102,12 @@ class FakeNode:
                 node.keys.append(self.headers["authorization"])
                 node.traces.append(self.headers["traceparent"])
                 entry = node.script.pop(0) if len(node.script) > 1 else node.script[0]
-                status, body = entry(request) if callable(entry) else entry
+                self.respond(*(entry(request) if callable(entry) else entry))
+
+            def do_GET(self) -> None:
+                self.respond(*node.health)
+
+            def respond(self, status: int, body: Any) -> None:
                 if status == 0:
                     self.close_connection = True
                     return
@@ -142,6 +152,11 @@ class FakeNode:
     def prompts(self) -> list[str]:
         """The content that was reported as the user's."""
         return [request["content"] for request in self.requests if request.get("from") == "user"]
+
+    def go_down(self) -> None:
+        """Start an outage."""
+        self.script = [DOWN]
+        self.health = DOWN
 
     def guard(self, **settings: Any) -> Nethical:
         """Create a client for this node."""

@@ -116,3 +116,38 @@ def test_openai_agents_resume_the_exact_call(shop: Shop, kind: str, answer: Any)
     assert pending_approvals(result) == ["4.1.6"] and not shop.refunds
     shop.answer = answer
     shop.check_outcome(asyncio.run(run(saved))[0].final_output)
+
+
+@pytest.mark.parametrize("resume", [None, Command(resume=True)])
+def test_langgraph_fails_open_except_for_a_resumed_call(shop: Shop, resume: Any) -> None:
+    saver = InMemorySaver()
+
+    def run(given: Any, **settings: Any) -> None:
+        governed = shop.guard(**settings).langchain()
+        graph = create_agent(Chat(calls=["refund"]), [shop.refund], middleware=[governed], checkpointer=saver)
+        graph.invoke(given, THREAD)
+
+    run({"messages": ["hi"]})
+    shop.go_down()
+    run(resume, fail_open=True, deadline=0.1)
+    assert shop.refunds == 0
+    run({"messages": ["hi"]}, fail_open=True, deadline=0.1)
+    assert shop.refunds == 1
+
+
+@pytest.mark.parametrize("kind", ["plain", "sub-agent"])
+def test_openai_agents_fail_open_except_for_a_resumed_call(shop: Shop, kind: str) -> None:
+    async def run(saved: str | None, **settings: Any) -> str:
+        agent = openai_agent("clerk", shop.refund)
+        if kind == "sub-agent":
+            agent = openai_agent("chief", agent.as_tool("ask", "Ask."))
+        shop.guard(**settings).openai(agent)
+        result = await Runner.run(agent, await RunState.from_string(agent, saved) if saved else "hi")
+        return result.to_state().to_string()
+
+    saved = asyncio.run(run(None))
+    shop.go_down()
+    asyncio.run(run(saved, fail_open=True, deadline=0.1))
+    assert shop.refunds == 0
+    asyncio.run(run(None, fail_open=True, deadline=0.1))
+    assert shop.refunds == 1

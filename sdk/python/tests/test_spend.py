@@ -42,6 +42,13 @@ def asking(text: Any = "hi", **more: Any) -> dict[str, Any]:
     return {"model": "m-1", "messages": [{"role": "user", "content": text}], "max_tokens": 50} | more
 
 
+def test_a_wrapped_client_fails_open(node: FakeNode, models: FakeModels) -> None:
+    node.go_down()
+    client = node.guard(fail_open=True, deadline=0.1).wrap(plain("OpenAI", models))
+    assert client.chat.completions.create(**asking()).choices[0].message.content == "hello"
+    assert list(client.chat.completions.create(**asking(stream=True))) and not node.outcomes
+
+
 def test_openai(node: FakeNode, models: FakeModels) -> None:
     client = node.guard().wrap(node.guard(agent="other").wrap(plain("OpenAI", models))).with_options(timeout=9)
     assert client.chat.completions.create(**asking(n=2)).choices[0].message.content == "hello"

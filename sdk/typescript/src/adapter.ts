@@ -4,7 +4,7 @@ import type { Nethical } from "./client.js";
 import { isObject, NeedsApproval, type Decision, type Json } from "./decision.js";
 import { Misconfigured, NethicalError } from "./errors.js";
 import { plain } from "./request.js";
-import { currentScope, userId, type ActiveScope } from "./scope.js";
+import { currentScope, failingClosed, userId, type ActiveScope } from "./scope.js";
 import { member } from "./spend.js";
 
 /** A tool call that has paused its run until a person answers an approval. */
@@ -34,6 +34,8 @@ export interface ToolCall {
   id: string;
   name: string;
   args: object;
+  /** If true, the call does not fail open, because it may be waiting for approval. */
+  mayBeResumed: boolean;
 }
 
 /** Completes the current scope with the framework's conversation id and its name for the acting agent. */
@@ -116,7 +118,7 @@ export class ToolGate {
   /** Returns true if the cluster escalates the call. Any other outcome is kept for `start`. */
   async needsApproval(run: object, call: ToolCall): Promise<boolean> {
     requireSession(call.name);
-    const outcome = await this.guard.start(call.name, call.args).catch((error: unknown) => {
+    const outcome = await this.#decide(call).catch((error: unknown) => {
       if (error instanceof NethicalError && !error.endsRun) return error;
       throw error;
     });
@@ -135,7 +137,11 @@ export class ToolGate {
     const outcome = decided.get(run)?.get(key);
     decided.get(run)?.delete(key);
     if (outcome instanceof NethicalError) throw outcome;
-    return outcome ?? this.guard.start(call.name, call.args);
+    return outcome ?? this.#decide(call);
+  }
+
+  #decide({ name, args, mayBeResumed }: ToolCall): Promise<Decision> {
+    return failingClosed(mayBeResumed, () => this.guard.start(name, args));
   }
 }
 

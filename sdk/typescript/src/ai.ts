@@ -52,11 +52,13 @@ export function governTools<T extends Record<string, AiTool>>(
       if (reportPrompts) await reportStep(guard, options.messages, tools);
       const own = tool.needsApproval;
       if (typeof own === "function" ? await own.call(tool, input, options) : own) return true;
-      return gate.needsApproval(options.messages, { id: options.toolCallId, name, args: input ?? {} });
+      const call = { id: options.toolCallId, name, args: input ?? {}, mayBeResumed: false };
+      return gate.needsApproval(options.messages, call);
     };
 
     const run = async (input: object, options: CallOptions): Promise<unknown> => {
-      const decision = await gate.start(options.messages, { id: options.toolCallId, name, args: input });
+      const mayBeResumed = isResumed(options);
+      const decision = await gate.start(options.messages, { id: options.toolCallId, name, args: input, mayBeResumed });
       const call = { args: decision.args };
       let result: unknown;
       try {

@@ -2,11 +2,12 @@
 
 import { Cluster, sleep } from "./cluster.js";
 import { checked, Denied, isStillPending, read, repeated, Unreadable, type Decision, type Json } from "./decision.js";
-import { Misconfigured, NethicalError, Refused, ToolFailed, Withheld } from "./errors.js";
+import { Misconfigured, NethicalError, Refused, ToolFailed, Unavailable, Withheld } from "./errors.js";
+import { FailOpen } from "./fail-open.js";
 import { connection, type Connection } from "./profile.js";
 import { action, announced, checkName, isData, newId, plain, replaced, reserve, resultContext } from "./request.js";
 import type { Call, Options } from "./request.js";
-import { childScope, inScope, nested, withScope, type Scope } from "./scope.js";
+import { childScope, failingClosed, inScope, nested, withScope, type Scope } from "./scope.js";
 
 declare const process: { env: Record<string, string | undefined> };
 
@@ -42,6 +43,8 @@ export interface Settings {
   pollMs?: number | undefined;
   /** Lifetime of the reservation for a model call or tool call. Defaults to 600 s. */
   ttlSeconds?: number | undefined;
+  /** Allows actions without a decision while the whole cluster is down, and logs each of them. Defaults to false. */
+  failOpen?: boolean | undefined;
 }
 
 const SETTINGS: (keyof Settings)[] = [
@@ -56,6 +59,7 @@ const SETTINGS: (keyof Settings)[] = [
   "attemptMs",
   "pollMs",
   "ttlSeconds",
+  "failOpen",
 ];
 
 /** Permission to run one action, which `Nethical.run` passes to its callback. */
@@ -73,8 +77,8 @@ export interface Permit<A extends object> {
 export class Nethical {
   readonly agent: string | undefined;
   readonly ttlSeconds: number;
-  /** What is known about the API key's permissions. It is shared with the client's copies. */
-  shared = { areCostsRefused: false };
+  /** The state that the client shares with its copies. */
+  shared = { areCostsRefused: false, fallback: new FailOpen() };
   readonly #tenant: string | undefined;
   readonly #cluster: Cluster;
   readonly #settings: Settings;
@@ -82,8 +86,9 @@ export class Nethical {
   constructor(settings: Settings = {}, shared?: Cluster) {
     for (const name of Object.keys(settings)) checkName("setting", name, SETTINGS);
     const { endpoints, key, tenant, ca } = shared ? (settings as Connection) : connection(settings);
-    const { deadlineMs = 15_000, attemptMs = 2_500 } = settings;
-    this.#cluster = shared ?? new Cluster(endpoints, key, deadlineMs, attemptMs, ca);
+    const { deadlineMs = 15_000, attemptMs = 2_500, failOpen = false } = settings;
+    if (typeof failOpen !== "boolean") throw new Misconfigured("`failOpen` is malformed: pass true or false");
+    this.#cluster = shared ?? new Cluster(endpoints, key, deadlineMs, attemptMs, ca, failOpen);
     this.#tenant = tenant;
     // The tenant can be omitted if there is an API key, because the key identifies its tenant.
     if (!this.#tenant && !key) throw new Misconfigured("no tenant: pass `tenant` or set NETHICAL_TENANT");
@@ -108,7 +113,7 @@ export class Nethical {
     if (!scope || typeof scope !== "object" || typeof code !== "function") {
       throw new Misconfigured("expected an object and a function: call guard.scope({ user, session }, () => …)");
     }
-    for (const name of Object.keys(scope)) checkName("scope field", name, ["user", "session", "facts"]);
+    for (const name of Object.keys(scope)) checkName("scope field", name, ["user", "session", "facts", "failClosed"]);
     return inScope(childScope(scope), code);
   }
 
@@ -145,7 +150,8 @@ export class Nethical {
       await sleep(Math.min(pause, left));
       pause = Math.min(pause * 1.5, POLL_MS_MAX);
       const request = { ...decision.request, request_id: newId() };
-      if (!(await this.#stillWaits(request))) decision = await this.#decided("/v1/decisions", request);
+      if (await this.#stillWaits(request)) continue;
+      decision = await failingClosed(true, () => this.#decided("/v1/decisions", request));
     }
     return checked(decision);
   }
@@ -301,20 +307,27 @@ export class Nethical {
   /**
    * Settles an action with a body of `POST /v1/decisions/{id}/outcome`, such as a model's `usage`.
    *
-   * Throws `Refused` if the cluster rejects the outcome, and `Unavailable` if no node responds.
+   * Throws `Refused` if the cluster rejects the outcome, and `Unavailable` if no node responds. With `failOpen`, an
+   * outage is only logged.
    */
   async sendOutcome(decision: Decision, outcome: Json): Promise<void> {
+    if (decision.failedOpen) return;
     const path = `/v1/decisions/${decision.decisionId}/outcome`;
     const check = ({ body }: { body: Json }) => {
       if (!SETTLED.includes(String(body.state))) throw new Unreadable("the response is not a settlement");
     };
-    await this.#cluster.ask(path, outcome, decision.requestId, check, decision.request);
+    await this.#cluster.ask(path, outcome, decision.requestId, check, decision.request).catch((error: unknown) => {
+      if (!(error instanceof Unavailable && error.isOutage)) throw error;
+      const lost = JSON.stringify(outcome);
+      console.error(`nethical: failed to settle decision ${decision.decisionId} with ${lost}: ${error.why}`);
+    });
   }
 
   async #decided(path: string, request: Json): Promise<Decision> {
     const supportedObligations = new Set(this.#settings.supportedObligations);
-    return this.#cluster.ask(path, request, String(request.request_id), ({ status, body }) =>
+    const answer = this.#cluster.ask(path, request, String(request.request_id), ({ status, body }) =>
       status === 200 ? read(body, request, supportedObligations) : repeated(body, request),
     );
+    return this.#settings.failOpen ? this.shared.fallback.decide(request, answer) : answer;
   }
 }

@@ -9,6 +9,7 @@
 import type { Failure } from "./breaker.js";
 import { Unreadable, type Json } from "./decision.js";
 import { Misconfigured, Refused, Unavailable } from "./errors.js";
+import { HealthMonitor, reportsLostQuorum } from "./health.js";
 import { Absent, Lost, type Node, type Reply } from "./node.js";
 import { Outage, Routes, type Walk } from "./routes.js";
 
@@ -41,6 +42,7 @@ export const sleep = (ms: number): Promise<void> => new Promise((done) => setTim
 /** Sends requests to the known nodes of a cluster, with retries. */
 export class Cluster {
   readonly #routes: Routes;
+  readonly #monitor: HealthMonitor | undefined;
   #wasReached = false;
 
   constructor(
@@ -49,9 +51,11 @@ export class Cluster {
     readonly deadlineMs: number,
     readonly attemptMs: number,
     ca?: string,
+    detectOutages = false,
   ) {
     if (endpoints.length === 0) throw new Misconfigured('no endpoints: pass endpoints: ["http://127.0.0.1:8001"]');
     this.#routes = new Routes(endpoints, key, attemptMs, ca);
+    this.#monitor = detectOutages ? new HealthMonitor(this.#routes) : undefined;
   }
 
   /**
@@ -68,8 +72,13 @@ export class Cluster {
       const detail = `the request has ${bytes} bytes; at most ${BODY_BYTES_MAX} are accepted`;
       throw new Refused("too-large", detail, "Send less content.", requestId);
     }
+
+    let health = this.#monitor ? await this.#monitor.current() : "up";
+    if (health === "unreachable") throw new Unavailable("no node is reachable", requestId, false, true);
+
+    const codes: string[] = [];
     const until = performance.now() + this.deadlineMs;
-    let [walk, maybeDecided, why] = [this.#begin(about, requestId), false, "the deadline has passed"];
+    let [walk, maybeDecided, why] = [await this.#begin(about, requestId), false, "the deadline has passed"];
     for (let left = this.deadlineMs; left > 0; left = until - performance.now()) {
       const begun = performance.now();
       let trouble: Trouble;
@@ -87,6 +96,7 @@ export class Cluster {
           [walk, why] = [redirected, String(reply.body.detail)];
           continue;
         }
+        codes.push(String(reply.body.code ?? ""));
         trouble = classify(reply, walk.node, maybeDecided);
       } catch (error) {
         if (error instanceof Refused || error instanceof Unavailable) walk.node.breaker.close();
@@ -95,6 +105,10 @@ export class Cluster {
       why = trouble.why;
       maybeDecided ||= trouble.maybeDecided ?? false;
       walk = this.#routes.failed(walk, trouble.failure, why, begun);
+      if (health === "no-quorum" && reportsLostQuorum(codes)) {
+        if (await this.#monitor?.confirmsOutage(codes)) break;
+        health = "up";
+      }
       // If the client has never reached any node, the address is probably wrong, so give up early.
       if (!this.#wasReached && walk.absences === walk.failures && walk.failures >= 2 * walk.route.length) break;
       const pause = walk.isProbe ? 0 : Math.max(pauseOf(walk), trouble.waitMs ?? 0);
@@ -105,14 +119,15 @@ export class Cluster {
       walk = advanced;
     }
     walk.giveUp();
-    throw new Unavailable(why, requestId, maybeDecided);
+    throw new Unavailable(why, requestId, maybeDecided, await this.#monitor?.confirmsOutage(codes));
   }
 
-  #begin(about: Json, requestId: string): Walk {
+  async #begin(about: Json, requestId: string): Promise<Walk> {
     try {
       return this.#routes.begin(about);
     } catch (error) {
-      throw error instanceof Outage ? new Unavailable(error.message, requestId, false) : error;
+      if (!(error instanceof Outage)) throw error;
+      throw new Unavailable(error.message, requestId, false, await this.#monitor?.confirmsOutage([]));
     }
   }
 }

@@ -37,6 +37,8 @@ export interface Decision {
   readonly isReserved: boolean;
   /** Set if the verdict would have been stricter without observe mode. */
   readonly observed?: Observed | undefined;
+  /** True if the client allowed the action itself during an outage. `decisionId` is then empty. */
+  readonly failedOpen?: boolean;
   /** The complete response body, as described in the HTTP API reference. */
   readonly answer: Json;
   /** The request that was decided. */

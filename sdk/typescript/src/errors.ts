@@ -38,10 +38,12 @@ export class Refused extends NethicalError {
 /** No node returned a decision before the deadline. */
 export class Unavailable extends NethicalError {
   constructor(
-    why: string,
+    readonly why: string,
     readonly requestId: string,
     /** True if the cluster may have made a decision. A retry with the same request id returns that decision. */
     readonly maybeDecided: boolean,
+    /** True if health checks confirmed that the cluster is down. Only a client with `failOpen` runs them. */
+    readonly isOutage = false,
   ) {
     const unclear = maybeDecided ? " (the cluster may have made one)" : "";
     super(`Denied, because no decision was received${unclear}: ${why} (request ${requestId})`);

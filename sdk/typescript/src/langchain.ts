@@ -6,7 +6,7 @@ import type { Nethical } from "./client.js";
 import { Denied, isObject, NeedsApproval, type Decision, type Json } from "./decision.js";
 import { NethicalError } from "./errors.js";
 import { announced } from "./request.js";
-import { currentScope, inScope, nested, type ActiveScope } from "./scope.js";
+import { currentScope, failingClosed, inScope, nested, type ActiveScope } from "./scope.js";
 import { member, ModelCall, UNNAMED } from "./spend.js";
 import type { Usage } from "./usage.js";
 
@@ -122,7 +122,9 @@ async function startOrInterrupt(
 ): Promise<Decision> {
   requireSession(toolCall.name, "set configurable.thread_id");
   try {
-    return await guard.start(toolCall.name, toolCall.args);
+    // A call in the first step of a resumed run may be waiting for approval.
+    const isResumed = !!configured(runtime, "__pregel_resuming");
+    return await failingClosed(isResumed, () => guard.start(toolCall.name, toolCall.args));
   } catch (error) {
     const interrupt = member(runtime, "interrupt");
     const canPause = typeof interrupt === "function" && !!configured(runtime, "__pregel_checkpointer");

@@ -5,11 +5,25 @@ import { Breaker } from "./breaker.js";
 import { isObject, type Json } from "./decision.js";
 import { Misconfigured } from "./errors.js";
 
+/** The HTTP statuses with which a proxy reports that it cannot reach a node. */
+export const GATEWAY_ERRORS = [502, 503, 504];
+
+/** An attempt got no response from a node. */
+export class TransportError extends Error {
+  constructor(
+    why: string,
+    /** True if the node seems to be down. False for TLS errors, unexpected responses and a lack of local resources. */
+    readonly isDown = false,
+  ) {
+    super(why);
+  }
+}
+
 /** No node is reachable at the address, so the request had no effect. The message suggests a fix. */
-export class Absent extends Error {}
+export class Absent extends TransportError {}
 
 /** The request was sent, but no response arrived. The cluster may have decided it. */
-export class Lost extends Error {}
+export class Lost extends TransportError {}
 
 /** An HTTP response, with its status code and parsed JSON body. */
 export interface Reply {
@@ -29,6 +43,7 @@ const ABSENCES: [RegExp, string][] = [
   [/CONNECT_TIMEOUT|EHOSTUNREACH|ENETUNREACH|ETIMEDOUT/, "cannot be reached: check its address and the network"],
   [/bad port/, "uses a port that `fetch` blocks: use a different port"],
 ];
+const DOWN = /ECONNREFUSED|ENOTFOUND|EAI_AGAIN|CONNECT_TIMEOUT|EHOSTUNREACH|ENETUNREACH|ETIMEDOUT/;
 
 /** An HTTP client for one node. */
 export class Node {
@@ -60,26 +75,27 @@ export class Node {
     this.#headers = { "content-type": "application/json", ...(key ? { authorization: `Bearer ${key}` } : {}) };
   }
 
-  /** Sends a request once, and waits up to `waitMs` for the response. */
-  async ask(path: string, body: string, waitMs: number): Promise<Reply> {
+  /** Sends a request once, and waits up to `waitMs` for the response. A request without a body is a GET. */
+  async ask(path: string, body: string | null, waitMs: number): Promise<Reply> {
+    const method = body === null ? "GET" : "POST";
     const signal = AbortSignal.timeout(Math.max(1, Math.ceil(waitMs)));
     try {
-      if (this.#ca) return await this.#askWithCa(path, body, signal);
-      const call = { method: "POST", headers: this.#headers, body, signal, redirect: "manual" } as const;
+      if (this.#ca) return await this.#askWithCa(method, path, body, signal);
+      const call = { method, headers: this.#headers, body, signal, redirect: "manual" } as const;
       const response = await fetch(this.url + path, call);
       const leader = response.headers.get("nethical-leader")?.split("=")[1];
       return { status: response.status, body: this.#parsed(response.status, await response.text()), leader };
     } catch (error) {
-      throw error instanceof Absent || error instanceof Lost ? error : this.#failure(error, signal.aborted);
+      throw error instanceof TransportError ? error : this.#failure(error, signal.aborted);
     }
   }
 
   /** Sends a request with `node:https`, because `fetch` has no option for CA certificates. */
-  async #askWithCa(path: string, body: string, signal: AbortSignal): Promise<Reply> {
-    const options = { method: "POST", headers: this.#headers, ca: this.#ca, signal };
+  async #askWithCa(method: string, path: string, body: string | null, signal: AbortSignal): Promise<Reply> {
+    const options = { method, headers: this.#headers, ca: this.#ca, signal };
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       const fail = (cause: Error) => reject(new Error(cause.message, { cause }));
-      request(this.url + path, options, resolve).on("error", fail).end(body);
+      request(this.url + path, options, resolve).on("error", fail).end(body ?? "");
     });
     response.setEncoding("utf8");
     let text = "";
@@ -89,11 +105,11 @@ export class Node {
   }
 
   #failure(error: unknown, isLate: boolean): Error {
-    if (isLate) return new Lost(`${this.url} did not respond in time`);
+    if (isLate) return new Lost(`${this.url} did not respond in time`, true);
     const cause = error instanceof Error && isObject(error.cause) ? (error.cause as Json) : {};
     const code = `${String(cause.code ?? "")} ${String(cause.message ?? error)}`;
     const absence = ABSENCES.find(([pattern]) => pattern.test(code));
-    return absence ? new Absent(`${this.url} ${absence[1]}`) : new Lost(`${this.url}: ${code.trim()}`);
+    return absence ? new Absent(`${this.url} ${absence[1]}`, DOWN.test(code)) : new Lost(`${this.url}: ${code.trim()}`);
   }
 
   #parsed(status: number, data: string): Json {
@@ -107,7 +123,9 @@ export class Node {
     if (data.includes("https://") && this.url.startsWith("http://")) {
       throw new Absent(`${this.url} requires TLS: use https:// instead of http://`);
     }
-    if (status >= 500) throw new Lost(`${this.url} returned HTTP ${status} without error details`);
+    if (status >= 500) {
+      throw new Lost(`${this.url} returned HTTP ${status} without error details`, GATEWAY_ERRORS.includes(status));
+    }
     throw new Absent(`${this.url} is not a Nethical node: got HTTP ${status} without JSON; check the host and port`);
   }
 }

@@ -24,6 +24,8 @@ const originals = new WeakMap<object, Model>();
 const governedTools = new WeakMap<Tool, { original: Tool; owner: string | undefined }>();
 /** The wrappers of the agents' own guardrails, so that none is wrapped twice. */
 const nestedGuardrails = new WeakSet<AgentGuardrail>();
+/** The contexts of runs that started in this process. Any other run may have been restored from a `RunState`. */
+const startedHere = new WeakSet<object>();
 /** True once `governProvider` has been called, or the warning about models specified by name has been printed. */
 let areNamesHandled = false;
 
@@ -116,7 +118,7 @@ export function governAgent<A extends Agent>(
 
     one.inputGuardrails = others(one.inputGuardrails).map(nestedGuardrail);
     one.outputGuardrails = one.outputGuardrails.map(nestedGuardrail);
-    if (reportPrompts) one.inputGuardrails.unshift(promptGuardrail(guard, one.name));
+    one.inputGuardrails.unshift(startGuardrail(guard, one.name, reportPrompts));
 
     const targets = one.handoffs.map((handoff): Agent => handoff.agent ?? handoff);
     waiting.push(...targets.filter((target) => !waiting.includes(target)));
@@ -138,13 +140,14 @@ function toolGuardrail(type: string, check: Guardrail["run"]): Guardrail {
   return { type, name: "nethical", run: (call) => inScope(scopeOf(call.agent.name), () => check(call)) };
 }
 
-/** Reports new user messages. The runner calls input guardrails only for new input, not after a handoff or a pause. */
-function promptGuardrail(guard: Nethical, subAgent: string): AgentGuardrail {
-  const execute = async ({ input }: { input: string | Json[] }) => {
+/** Records a new run and reports its user messages. The runner skips input guardrails after a handoff or a pause. */
+function startGuardrail(guard: Nethical, subAgent: string, reportPrompts: boolean): AgentGuardrail {
+  const execute = async ({ input, context }: { input: string | Json[]; context: object }) => {
+    startedHere.add(context);
     const items: Json[] = typeof input === "string" ? [{ role: "user", content: input }] : input;
     const unanswered = afterLast(items, ({ role }) => role === undefined || role === "assistant");
     const messages = unanswered.filter(({ role }) => role === "user");
-    await inScope(scopeOf(subAgent), () => reportUserMessages(guard, messages));
+    if (reportPrompts) await inScope(scopeOf(subAgent), () => reportUserMessages(guard, messages));
     return { tripwireTriggered: false, outputInfo: null };
   };
   return { name: "nethical", runInParallel: false, execute };
@@ -223,7 +226,8 @@ function pauseOnEscalation(tool: Tool, subAgent: string | undefined, gate: ToolG
     if (await tool.needsApproval(context, args, id)) return true;
     // A call that the application has approved cannot pause again, so only the guardrail decides it.
     if (context.isToolApproved({ toolName: tool.name, callId: id })) return false;
-    return inScope(scopeOf(subAgent), () => gate.needsApproval(context, { id, name: tool.name, args }));
+    const call = { id, name: tool.name, args, mayBeResumed: !startedHere.has(context) };
+    return inScope(scopeOf(subAgent), () => gate.needsApproval(context, call));
   };
 }
 
@@ -231,7 +235,7 @@ async function asked(guard: Nethical, gate: ToolGate, { context, toolCall }: Cal
   return outcome(async () => {
     await leave(guard, toolCall);
     const call = { id: toolCall.callId, name: toolCall.name, args: argumentsOf(toolCall) };
-    const decision = await gate.start(context, call);
+    const decision = await gate.start(context, { ...call, mayBeResumed: !startedHere.has(context) });
     running.set(toolCall, decision);
     if (JSON.stringify(decision.args) === JSON.stringify(decision.request.args)) return undefined;
     await leave(guard, toolCall);

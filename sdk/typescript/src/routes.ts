@@ -82,6 +82,11 @@ export class Routes {
     this.#key = key;
   }
 
+  /** Returns the configured nodes and those that redirects have named. */
+  nodes(): Node[] {
+    return [...this.#configured, ...this.#learned.values()];
+  }
+
   /**
    * Starts a call for the tenant and agent of a request.
    *

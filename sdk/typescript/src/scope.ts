@@ -21,6 +21,8 @@ export interface Scope {
   /** The id of the conversation. It must be unique among all conversations of the agent, across users. */
   session?: string | undefined;
   facts?: Facts | undefined;
+  /** If true, calls need a decision even if their client has `failOpen`. An inner scope cannot undo this. */
+  failClosed?: boolean | undefined;
 }
 
 /** A scope, with the fields that only the SDK sets. */
@@ -60,6 +62,11 @@ export function nested<R>(code: () => R): R {
   return inScope({ ...currentScope(), isNested: true }, code);
 }
 
+/** Runs `code` with `failOpen` disabled if `condition` is true. */
+export function failingClosed<R>(condition: boolean, code: () => R): R {
+  return inScope(childScope({ failClosed: condition }), code);
+}
+
 /** Like `nested`, for a tool that cannot be wrapped. It applies to the rest of the calling asynchronous function. */
 export function enterNested(scope: ActiveScope): void {
   storage.enterWith({ ...scope, isNested: true });
@@ -85,6 +92,7 @@ export function childScope(given: Scope): ActiveScope {
     scope.session = session;
   }
   if (facts !== undefined) scope.facts = typeof facts === "function" ? facts : checkedFacts(facts, "the facts");
+  if (given.failClosed) scope.failClosed = true;
   return scope;
 }
 

@@ -14,6 +14,7 @@ function conversation(name, code) {
   test(name, { skip }, async (t) => {
     const node = await fakeNode(t, (request) => (request.kind === "tool_call" ? shop.verdict : allows)(request));
     const shop = {
+      node,
       verdict: allows,
       guard: node.guard(),
       requests: node.requests,
@@ -67,6 +68,21 @@ for (const create of [langchain, openai, openaiWithMcp, ai]) {
           assert.deepEqual(shop.prompts(), ["A-17"]);
         }
       }
+    });
+  }
+
+  for (const approves of [false, true]) {
+    conversation(`${create.name}: a resumed call does not fail open (approves: ${approves})`, async (shop) => {
+      shop.verdict = escalates;
+      const agent = await create(shop.guard, shop.refund, { onPause() {} });
+      const { saved } = await shop.run(() => agent.say(said("A-17")));
+
+      shop.node.goDown();
+      const restarted = await create(shop.node.guard({ failOpen: true, deadlineMs: 100 }), shop.refund, { saved });
+      await shop.run(() => restarted.resume({ approves }));
+      await shop.run(() => restarted.say(said("A-17")));
+      await shop.run(() => restarted.say(said("B-2")));
+      assert.deepEqual(shop.ran, ["B-2"]);
     });
   }
 

@@ -15,6 +15,9 @@ syncBuiltinESMExports();
 
 /** A script entry that closes the connection without a response. */
 export const CUT = [0, ""];
+/** The response of a proxy whose nodes are down. */
+export const DOWN = [503, "no healthy upstream"];
+export const READY = [200, { ready: true }];
 
 /** Builds a decision that allows the action, with the fields in `more` overridden. */
 export const decision = (request, more = {}) => ({
@@ -73,6 +76,7 @@ export const problem = (code, kind, status, more = {}) => [
 export async function fakeNode(test, ...script) {
   const [requests, paths, keys] = [[], [], []];
   const server = createServer(async (incoming, outgoing) => {
+    if (incoming.method === "GET") return outgoing.writeHead(node.health[0]).end(JSON.stringify(node.health[1]));
     let text = "";
     for await (const part of incoming) text += part;
     requests.push(JSON.parse(text));
@@ -94,5 +98,10 @@ export async function fakeNode(test, ...script) {
   const outcomes = () =>
     requests.filter((_, at) => paths[at].endsWith("/outcome")).map((body) => (body.release ? undefined : body));
   const modelCalls = () => requests.filter((request) => request.kind === "model_call");
-  return { script, requests, paths, keys, url, guard, outcomes, modelCalls };
+  const goDown = () => {
+    script.splice(0, Infinity, DOWN);
+    node.health = DOWN;
+  };
+  const node = { script, requests, paths, keys, url, guard, outcomes, modelCalls, health: READY, goDown };
+  return node;
 }
