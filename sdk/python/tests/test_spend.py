@@ -162,7 +162,7 @@ def test_rejected_usage_is_logged_and_replaced_with_an_estimate(models: FakeMode
 def test_the_request_names_the_user_unless_the_scope_does(node: FakeNode, models: FakeModels) -> None:
     guard = node.guard()
     for user in (None, "mia"):
-        with guard.scope(user=user):
+        with guard.scope(user=user) if user else guard.scope():
             guard.wrap(plain("OpenAI", models)).chat.completions.create(**asking(user="ann"))
             guard.wrap(plain("OpenAI", models)).responses.create(model="m-1", input="hi", safety_identifier="bo")
             guard.wrap(plain("Anthropic", models)).messages.create(**asking(metadata={"user_id": "cy"}))
