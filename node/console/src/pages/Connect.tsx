@@ -23,7 +23,7 @@ const quoted = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
 
 const CLIENTS: Record<string, { docs: string; code: (target: Target) => string }> = {
   curl: {
-    docs: "/docs/getting-started/integrate-an-agent.html",
+    docs: "/docs/how-to/connect/http.html",
     code: ({ endpoint, tenant, needsKey }) => {
       const action = { tenant, agent_id: "my-agent", kind: "tool_call", name: "search", args: { query: "hello" } };
       const key = needsKey ? `  -H "authorization: Bearer $NETHICAL_TOKEN" \\\n` : "";

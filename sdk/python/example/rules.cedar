@@ -1,0 +1,21 @@
+// Four of the shop's five rules. The fifth, three refunds a day for each customer, is a limit.
+
+@id("large-refunds") @verdict("escalate") @approval_ttl("604800")
+@reason("a refund above 100 needs a manager")
+forbid (principal, action == Action::"tool_call", resource == Tool::"refund")
+when { context.facts.amount > 100 };
+
+@id("own-orders")
+@reason("customers may refund only their own orders")
+forbid (principal, action == Action::"tool_call", resource == Tool::"refund")
+unless { context.user.id != "" && context.facts.owner == context.user.id };
+
+@id("verify-first")
+@reason("verify the customer's identity first")
+forbid (principal, action == Action::"tool_call", resource == Tool::"refund")
+unless { context.facts.identity_verified };
+
+@id("support-tools")
+@reason("this tool is not available for customer support")
+forbid (principal, action == Action::"tool_call", resource)
+unless { ["refund"].contains(context.action.name) };
