@@ -32,7 +32,7 @@ class Cluster:
         done = subprocess.run(arguments, cwd=HERE, env=environment, capture_output=True, text=True)
         if done.returncode != 0:
             sys.exit(f"The command failed:\n{done.stdout}{done.stderr}")
-        return done.stdout.strip()
+        return done.stdout.rstrip()
 
 
 @contextmanager
