@@ -11,7 +11,7 @@ from collections.abc import Set
 from concurrent.futures import ThreadPoolExecutor
 from enum import IntEnum, auto
 
-from .node import GATEWAY_ERRORS, Node, TransportError
+from .node import GATEWAY_ERRORS, READINESS_PATH, Node, TransportError
 from .routes import Routes
 
 #: The error codes that a lost quorum causes.
@@ -71,7 +71,7 @@ class HealthMonitor:
 
     def _check_node(self, node: Node) -> Health:
         try:
-            reply = node.ask("GET", "/readyz", None, self._attempt)
+            reply = node.ask("GET", READINESS_PATH, None, self._attempt)
         except TransportError as error:
             return Health.UNREACHABLE if error.is_down else Health.UP
         if "ready" not in reply.body:

@@ -28,6 +28,7 @@ from .errors import Misconfigured
 _CONNECT_WAIT = 1.0
 #: The HTTP statuses with which a proxy reports that it cannot reach a node.
 GATEWAY_ERRORS = (502, 503, 504)
+READINESS_PATH = "/readyz"
 _IDLE_MAX = 32
 _ANSWER_BYTES_MAX = 8 * 1024 * 1024
 #: Prefer `poll`, because `select` fails for large file descriptors. Windows only has `select`.
@@ -118,7 +119,9 @@ class Node:
     def _exchange(self, connection: HTTPConnection, method: str, path: str, body: bytes | None, until: float) -> Reply:
         socket, data = connection.sock, bytearray()
         socket.settimeout(_left(until))
-        connection.request(method, path, body, self._headers | tracing.context())
+        # A health check omits the API key, which a node without a quorum cannot validate.
+        headers = {} if path == READINESS_PATH else self._headers | tracing.context()
+        connection.request(method, path, body, headers)
         response = connection.getresponse()
         while part := response.read1(_ANSWER_BYTES_MAX):
             data += part

@@ -105,6 +105,7 @@ class FakeNode:
                 self.respond(*(entry(request) if callable(entry) else entry))
 
             def do_GET(self) -> None:
+                assert "authorization" not in self.headers
                 self.respond(*node.health)
 
             def respond(self, status: int, body: Any) -> None:

@@ -10,7 +10,7 @@ from fake import CUT, DOWN, READY, FakeNode, counts, denies, escalates, problem,
 
 from nethical import Misconfigured, Nethical, NethicalError, Unavailable
 
-OPEN: dict[str, Any] = {"fail_open": True, "deadline": 0.5}
+OPEN: dict[str, Any] = {"fail_open": True, "deadline": 0.5, "key": "nth_x"}
 NO_QUORUM = problem("no-quorum", "retry", 503)
 NO_LEADER = (503, {"ready": False, "checks": [{"name": "leaders"}]})
 

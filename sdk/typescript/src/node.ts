@@ -75,13 +75,14 @@ export class Node {
     this.#headers = { "content-type": "application/json", ...(key ? { authorization: `Bearer ${key}` } : {}) };
   }
 
-  /** Sends a request once, and waits up to `waitMs` for the response. A request without a body is a GET. */
+  /** Sends a request once, and waits up to `waitMs` for the response. A request without a body is a health check. */
   async ask(path: string, body: string | null, waitMs: number): Promise<Reply> {
-    const method = body === null ? "GET" : "POST";
+    // A health check omits the API key, which a node without a quorum cannot validate.
+    const head = body === null ? { method: "GET" } : { method: "POST", headers: this.#headers };
     const signal = AbortSignal.timeout(Math.max(1, Math.ceil(waitMs)));
     try {
-      if (this.#ca) return await this.#askWithCa(method, path, body, signal);
-      const call = { method, headers: this.#headers, body, signal, redirect: "manual" } as const;
+      if (this.#ca) return await this.#askWithCa(head, path, body, signal);
+      const call = { ...head, body, signal, redirect: "manual" } as const;
       const response = await fetch(this.url + path, call);
       const leader = response.headers.get("nethical-leader")?.split("=")[1];
       return { status: response.status, body: this.#parsed(response.status, await response.text()), leader };
@@ -91,8 +92,8 @@ export class Node {
   }
 
   /** Sends a request with `node:https`, because `fetch` has no option for CA certificates. */
-  async #askWithCa(method: string, path: string, body: string | null, signal: AbortSignal): Promise<Reply> {
-    const options = { method, headers: this.#headers, ca: this.#ca, signal };
+  async #askWithCa(head: object, path: string, body: string | null, signal: AbortSignal): Promise<Reply> {
+    const options = { ...head, ca: this.#ca, signal };
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       const fail = (cause: Error) => reject(new Error(cause.message, { cause }));
       request(this.url + path, options, resolve).on("error", fail).end(body ?? "");

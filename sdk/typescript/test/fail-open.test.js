@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { Denied, NeedsApproval, Nethical, NethicalError, Unavailable } from "../dist/index.js";
 import { counts, CUT, denies, DOWN, escalates, execute, fakeNode, problem, READY } from "./fake.js";
 
-const OPEN = { failOpen: true, deadlineMs: 500 };
+const OPEN = { failOpen: true, deadlineMs: 500, key: "nth_x" };
 const NO_QUORUM = problem("no-quorum", "retry", 503);
 const NO_LEADER = [503, { ready: false, checks: [{ name: "leaders" }] }];
 

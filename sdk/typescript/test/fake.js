@@ -76,7 +76,10 @@ export const problem = (code, kind, status, more = {}) => [
 export async function fakeNode(test, ...script) {
   const [requests, paths, keys] = [[], [], []];
   const server = createServer(async (incoming, outgoing) => {
-    if (incoming.method === "GET") return outgoing.writeHead(node.health[0]).end(JSON.stringify(node.health[1]));
+    if (incoming.method === "GET") {
+      const [status, body] = incoming.headers.authorization ? problem("not-ready", "retry", 503) : node.health;
+      return outgoing.writeHead(status).end(JSON.stringify(body));
+    }
     let text = "";
     for await (const part of incoming) text += part;
     requests.push(JSON.parse(text));
