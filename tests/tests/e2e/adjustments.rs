@@ -121,6 +121,9 @@ fn a_backdated_adjustment_changes_only_its_own_month() {
         assert_eq!(adjust(&format!("--date {date} --usd {usd}")).1["limits"], json!({ "all": "earlier-window" }));
     }
     assert_eq!(adjust(&format!("--date {date} --usd -5")).0, 1, "only 4 dollars are left in that month");
+    for (usd, code) in [(1, 0), (-2, 1), (-1, 0)] {
+        assert_eq!(adjust(&format!("--date {date} --user uma --usd {usd}")).0, code, "{usd}");
+    }
     assert_eq!(adjust("--usd -8").0, 0);
     assert_eq!(ok(cluster, "limit usage arrears ada")[0]["spent"], 1_000_000);
 

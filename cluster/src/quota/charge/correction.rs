@@ -8,10 +8,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use nethical_audit::filter::Filter;
+use nethical_audit::leaf::codec::CHARGE;
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
 use nethical_audit_store::search::{Order, Search};
 use nethical_audit_store::sums::HOUR_NS;
-use nethical_audit_store::sums::query::SumsQuery;
+use nethical_audit_store::sums::query::{Grouped, SumsQuery};
+use nethical_env::timeout;
 use nethical_ledger::command::{ChargeV1, CorrectedV1};
 use nethical_ledger::outcome::ReservationEndV1;
 use nethical_ledger::quota::reservation::ReservationKey;
@@ -31,15 +33,16 @@ use crate::quota::charge::{ChargeRequestV1, CorrectionV1};
 use crate::quota::usage::last_decision;
 use crate::runtime::problem::not_found;
 
-/// The kind bytes of the audit records that can change a decision's charge.
+/// The kind byte of a settlement.
 const RESERVATION_ENDED: u8 = 6;
-const CHARGE: u8 = 11;
-/// Maximum number of pages that are searched for each of these kinds, and the size of a page.
+/// Maximum number of pages that are searched for each kind of record, and the size of a page.
 const PAGES_MAX: usize = 64;
 const PAGE_RECORDS_MAX: usize = 1_000;
 const PAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum time that a credit waits for the hourly aggregates to catch up with the audit log.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(4);
+/// Timeout for reading the spending of a user.
+const USER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Net charged amounts, by unit.
 type Charged = BTreeMap<KeyedId, i128>;
@@ -196,9 +199,14 @@ fn add(charged: &mut Charged, amounts: impl Iterator<Item = (KeyedId, i128)>) {
     }
 }
 
-/// Checks a credit against the spending of the agent, and of the model if one is named, since the
-/// hour in which the longest matching window began. A backdated credit is checked against the
-/// calendar month of its date instead.
+/// Returns the hours of the longest matching window, unless the adjustment takes effect before it.
+fn window_hours(start_ns: Option<u64>, effective_ns: Option<u64>) -> Option<(u64, u64)> {
+    let start_ns = start_ns?;
+    effective_ns.is_none_or(|at_ns| at_ns >= start_ns).then_some((start_ns / HOUR_NS, u64::MAX))
+}
+
+/// Checks a credit against the agent's spending in the longest window that it changes. A backdated
+/// credit is also checked against the agent's and the user's spending in the month of its date.
 async fn check_agent_credit(
     quota: &Quota,
     replica: &PartitionReplica,
@@ -212,14 +220,10 @@ async fn check_agent_credit(
     // Without a matching budget, the ledger refuses the adjustment. If the agent has moved here,
     // part of its spending is in another partition's aggregates, so only the ledger checks it.
     // The ledger cannot check a backdated credit, so that is limited to the spending known here.
-    let (hours, period) = match (backdate, start_ns) {
-        (Some(backdate), _) if may_have_moved => (backdate.month_hours, "in that month in its current partition"),
-        (Some(backdate), _) => (backdate.month_hours, "in that month"),
-        (None, Some(start_ns)) if !may_have_moved => {
-            ((start_ns / HOUR_NS, u64::MAX), "in the current window; to correct earlier spending, give its date")
-        }
-        (None, _) => return Ok(()),
-    };
+    let window = window_hours(start_ns, charge.effective_ns).filter(|_| !may_have_moved);
+    if window.is_none() && backdate.is_none() {
+        return Ok(());
+    }
 
     let pool = &*quota.env.blocking_pool;
     let until = clock.now() + CATCH_UP_TIMEOUT;
@@ -229,18 +233,40 @@ async fn check_agent_credit(
             return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(1_000));
         }
     }
-    let query = SumsQuery {
+    let query = |hours: (u64, u64)| SumsQuery {
         hours,
         tenants: vec![charge.actor.tenant.0],
         agent: Some(charge.actor.agent.0),
         by: vec![StatsBy::Tool],
         ..SumsQuery::default()
     };
-    let sums = replica.store.query_sums(pool, query).await.map_err(entry::internal)?;
-    if sums.has_overflowed && backdate.is_none() {
+    if let Some(hours) = window {
+        let sums = replica.store.query_sums(pool, query(hours)).await.map_err(entry::internal)?;
+        if !sums.has_overflowed {
+            let period = "in the current window; to correct earlier spending, give its date";
+            check_sums(quota, call, charge, &sums, period)?;
+        }
+    }
+
+    let Some(backdate) = backdate else { return Ok(()) };
+    let period = if may_have_moved { "in that month in its current partition" } else { "in that month" };
+    let month = query(backdate.month_hours);
+    let sums = replica.store.query_sums(pool, month.clone()).await.map_err(entry::internal)?;
+    check_sums(quota, call, charge, &sums, period)?;
+    if charge.named_user.is_none() {
         return Ok(());
     }
 
+    let reading = Box::pin(replica.store.query_user_sums(pool, &quota.reader.index_cache, charge.named_user, month));
+    let sums = timeout(&**clock, USER_TIMEOUT, reading).await.transpose().map_err(entry::internal)?;
+    let Some(sums) = sums.flatten() else {
+        return Err(refused("the user has too many records to check; name a decision instead".to_owned()));
+    };
+    check_sums(quota, call, charge, &sums, &format!("on behalf of this user {period}"))
+}
+
+/// Checks a credit against the total of `sums`, and against the model's part if one is named.
+fn check_sums(quota: &Quota, call: &Action, charge: &ChargeV1, sums: &Grouped, period: &str) -> Result<(), Problem> {
     let mut of_agent = Charged::new();
     let mut of_model = Charged::new();
     for (key, totals) in &sums.groups {
@@ -273,4 +299,15 @@ fn check_credit(quota: &Quota, charge: &ChargeV1, charged: &Charged, what: &str)
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dated_credit_is_checked_against_the_window_that_it_changes() {
+        assert_eq!(window_hours(Some(5 * HOUR_NS), Some(6 * HOUR_NS)), Some((5, u64::MAX)));
+        assert_eq!(window_hours(Some(5 * HOUR_NS), Some(4 * HOUR_NS)), None);
+    }
 }
