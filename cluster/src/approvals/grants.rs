@@ -58,7 +58,8 @@ pub async fn create(
     let Some(body @ BodyV1::Decision { action, seen, .. }) = &body else {
         return Err(refuse("the audit record contains no readable action"));
     };
-    let scope = review::grantable(&approvals, body).map_err(|why| refuse(&why))?;
+    let user = stored(&approvals.reader, id).await?.leaf.event.user();
+    let scope = review::grantable(&approvals, body, user).map_err(|why| refuse(&why))?;
     check_not_own(&approvals, &approver, id).await?;
     let tenant = action.tenant.clone();
     let targets = seen.grant.as_ref().map(|recorded| recorded.targets.clone()).unwrap_or_default();
@@ -193,7 +194,7 @@ async fn read_scope(approvals: &Approvals, id: DecisionId) -> Result<GrantScope,
     let opened =
         open_body::open(&approvals.reader, id.log.group, &[(id.leaf_index, record.stored.as_slice())]).await.pop();
     match opened {
-        Some(Opened::Body(body)) => review::grantable(approvals, &body).map_err(unavailable),
+        Some(Opened::Body(body)) => review::grantable(approvals, &body, record.leaf.event.user()).map_err(unavailable),
         Some(Opened::Erased) => Err(GrantScopeState::Erased),
         Some(Opened::Expired) => Err(GrantScopeState::Expired),
         Some(Opened::Unavailable(why)) => Err(unavailable(why)),

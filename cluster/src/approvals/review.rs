@@ -19,7 +19,7 @@ use nethical_protocol::api::{
 };
 use nethical_protocol::control::caller::{Caller, forbidden};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId};
+use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId};
 use nethical_protocol::limits::{APPROVALS_PAGE_MAX, REASON_BYTES_MAX};
 
 use crate::approvals::messages::{ApprovalsRequestV1, ResolveApprovalRequestV1};
@@ -214,8 +214,8 @@ pub async fn close(
 }
 
 /// Returns what an always-allow grant for a recorded decision covers, or the reason why there can be
-/// no such grant.
-pub(super) fn grantable(approvals: &Approvals, body: &BodyV1) -> Result<GrantScope, String> {
+/// no such grant. `user` is the user in the decision's leaf.
+pub(super) fn grantable(approvals: &Approvals, body: &BodyV1, user: KeyedId) -> Result<GrantScope, String> {
     let BodyV1::Decision { action, evaluation, seen, .. } = body else {
         return Err("the audit record is not a decision".to_owned());
     };
@@ -230,7 +230,7 @@ pub(super) fn grantable(approvals: &Approvals, body: &BodyV1) -> Result<GrantSco
     let mut scope = scope_of(action, &seen.read.analysis(action, evaluation).found)?;
     // The recorded digests are those of the original action. If redaction has changed a part of the
     // scope, its digest differs, and the approver could not see what is granted.
-    let mut digests = target_digests(&tenant, action, seen.user, &scope).into_iter();
+    let mut digests = target_digests(&tenant, action, user, &scope).into_iter();
     scope.targets.retain(|_| digests.next().is_some_and(|digest| grant.targets.contains(&digest)));
     if scope.targets.len() != grant.targets.len() {
         return Err("a part of the action was redacted before it was stored".to_owned());
@@ -290,7 +290,9 @@ async fn approval_view(approvals: &Arc<Approvals>, id: DecisionId, approval: &Ap
             let control = approvals.rules.view();
             view.summary = summary::of(&control.detectors(&approvals.reader.prepared.detectors), body);
             view.source = summary::source(&control, id.log.group, body);
-            view.grantable = grantable(approvals, body).ok().filter(|_| approval.state != ApprovalState::Denied);
+            view.grantable = grantable(approvals, body, approval.named_user)
+                .ok()
+                .filter(|_| approval.state != ApprovalState::Denied);
         }
     }
     describe_sources(&approvals.reader, Vec::from_iter(view.source.as_mut())).await;

@@ -33,6 +33,7 @@ pub(super) async fn find(reader: &Arc<AuditReader>, id: DecisionId, approval: &A
         tenant: Some(approval.agent.tenant),
         agent: Some(approval.agent.agent),
         session: Some(approval.session).filter(|session| *session != KeyedId::NONE),
+        user: Some(approval.named_user).filter(|user| *user != KeyedId::NONE),
         from_ns: Some(approval.at_ns.saturating_sub(AGE_NS_MAX)),
         ..Filter::default()
     };
@@ -44,16 +45,17 @@ pub(super) async fn find(reader: &Arc<AuditReader>, id: DecisionId, approval: &A
     records.retain(|record| {
         let LeafEvent::Decision(decided) = &record.leaf.event else { return false };
         let was_read = decided.action_kind == ActionKind::Observation as u8 && decided.is_allowed();
-        record.leaf.leaf_index == id.leaf_index || (was_read && decided.session == approval.session)
+        let is_same_user = decided.session == approval.session && decided.user == approval.named_user;
+        record.leaf.leaf_index == id.leaf_index || (was_read && is_same_user)
     });
 
     let mut bodies = open_body::open_all(reader, &records).await.into_iter();
-    let BodyV1::Decision { action, seen, .. } = bodies.next()?.body()? else { return None };
-    let user = (seen.user, action.is_self_reported);
+    let BodyV1::Decision { action, .. } = bodies.next()?.body()? else { return None };
+    let is_self_reported = action.is_self_reported;
     let omitted = format!("[{OMITTED}]");
     for opened in bodies {
-        let BodyV1::Decision { action, seen, .. } = opened.body()? else { return None };
-        if (seen.user, action.is_self_reported) != user {
+        let BodyV1::Decision { action, .. } = opened.body()? else { return None };
+        if action.is_self_reported != is_self_reported {
             continue;
         }
         let args: Value = serde_json::from_str(&action.args_json).ok()?;

@@ -311,6 +311,13 @@ fn an_approver_finds_and_reads_the_requests_of_customers() {
     say("ben", "The lamp is broken.");
     say("eve", "I share this session.");
     shop.decide(&result("ben", "web", "A lamp."));
+    let others = Vec::from_iter((0..256).map(|number| {
+        let mut other = result("ben", "web", &format!("Page {number}."));
+        other["context"]["user"] = json!(format!("user{number}"));
+        other
+    }));
+    let batch = json!({ "actions": others, "options": { "deadline_ms": 30_000 } });
+    shop.post(&shop.0.token(), "/v1/decisions:batch", &batch);
     let asked = ask(200);
     say("ben", "Thanks.");
     assert_eq!(message(&asked), "The lamp is broken.");

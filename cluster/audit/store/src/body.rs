@@ -103,8 +103,6 @@ pub struct PolicyFactsV1 {
     /// Keyed id of the user of an escalated action, who may not approve it. The stored name cannot be
     /// compared, because it may be redacted.
     pub requested_for: KeyedId,
-    /// Keyed id of the action's user, verified or not. Unlike `requested_for`, it is case-sensitive.
-    pub user: KeyedId,
     /// The groups that must approve an escalated action. The approval may outlive its bundles.
     pub approvers: Vec<RequiredApproversV1>,
     /// The time in the tenant's time zone.
@@ -381,7 +379,6 @@ mod tests {
         let grant = GrantFactsV1 { targets: vec![KeyedId([5; 16])], refusal: String::new(), covered_by: vec![6] };
         let seen = PolicyFactsV1 {
             requested_for: KeyedId::NONE,
-            user: KeyedId::NONE,
             approvers: Vec::new(),
             status,
             tier,

@@ -170,7 +170,6 @@ impl Builder {
             seen.requested_for = tenant.requester_id(&action.user);
             seen.grant = Some(Box::new(recorded));
         }
-        seen.user = tenant.keys.keyed_id("user", &action.user);
         let describe = |evaluation: &EvaluationV1| {
             let mut grounds = bundles.grounds(evaluation, &evaluated.analysis, action.explain);
             if !evaluation.verdict.0.is_allowed() {
