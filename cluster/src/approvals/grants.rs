@@ -60,7 +60,7 @@ pub async fn create(
     };
     let user = stored(&approvals.reader, id).await?.leaf.event.user();
     let scope = review::grantable(&approvals, body, user).map_err(|why| refuse(&why))?;
-    check_not_own(&approvals, &approver, id).await?;
+    check_not_own(&approvals, &approver, id, user).await?;
     let tenant = action.tenant.clone();
     let targets = seen.grant.as_ref().map(|recorded| recorded.targets.clone()).unwrap_or_default();
     let encrypted = grant_reason::encrypt(&approvals, id, &reason).await?;

@@ -61,7 +61,7 @@ async fn resolve_as_leader(
         false => ApprovalScopeV1::default(),
     };
     if request.approves {
-        check_not_own(approvals, &request.approver, request.approval).await?;
+        check_not_own(approvals, &request.approver, request.approval, escalated.user).await?;
     }
     let record = stored(&approvals.reader, request.approval).await?;
     let person = person_of(&record.stored);
@@ -99,12 +99,29 @@ async fn resolve_as_leader(
 ///
 /// # Errors
 /// Returns `forbidden` if the approver is the action's user, whether or not the user is verified.
-pub(super) async fn check_not_own(approvals: &Approvals, approver: &str, id: DecisionId) -> Result<(), Problem> {
+/// Also does so if the leaf has a `user` and the body is unreadable, because only the body allows a
+/// case-insensitive comparison.
+pub(super) async fn check_not_own(
+    approvals: &Approvals,
+    approver: &str,
+    id: DecisionId,
+    user: KeyedId,
+) -> Result<(), Problem> {
+    if user.is_none() {
+        return Ok(());
+    }
     let (_, body) = recorded(&approvals.reader, id).await?;
-    let Some(BodyV1::Decision { action, seen, .. }) = body else { return Ok(()) };
+    let Some(BodyV1::Decision { action, seen, .. }) = body else {
+        return Err(forbidden(format!(
+            "the user of action {id} cannot be checked, because its record is erased or unavailable; deny the action, \
+             or try again when the record is readable"
+        )));
+    };
     let tenant = approvals.rules.tenant(&action.tenant)?;
     let without_issuer = approver.split_once(':').map(|(_, name)| name).filter(|name| !name.is_empty());
-    if [approver].into_iter().chain(without_issuer).any(|name| tenant.requester_id(name) == seen.requested_for) {
+    let is_user =
+        |name: &str| tenant.requester_id(name) == seen.requested_for || tenant.keys.keyed_id("user", name) == user;
+    if [approver].into_iter().chain(without_issuer).any(is_user) {
         return Err(forbidden(format!("action {id} was requested for {approver}, so another person must approve it")));
     }
     Ok(())

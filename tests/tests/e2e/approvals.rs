@@ -53,7 +53,7 @@ fn an_answer_after_an_erasure_does_not_store_its_reason() {
     ok(&cluster, 1, &["audit", "erase", "--tenant", "bank", "--person", "noor"]);
 
     let answer = |id: &str, reason: &str| {
-        ok(&cluster, 1, &["approval", "approve", id, "--approver", "ann", "--reason", reason]);
+        ok(&cluster, 1, &["approval", "deny", id, "--approver", "ann", "--reason", reason]);
         cluster.get(1, &format!("/v1/approvals/{id}")).expect("the approval")
     };
     let view = answer(&erased, "noor called");

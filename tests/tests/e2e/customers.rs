@@ -345,3 +345,16 @@ fn a_grant_covers_only_the_user_of_its_approval() {
     let trail = shop.0.get(1, "/v1/audit/entries").expect("entries").to_string();
     assert!(trail.contains(r#""by_name":"max""#), "{trail}");
 }
+
+#[test]
+fn an_erased_action_of_a_user_can_only_be_denied() {
+    let shop = Shop::new(Cluster::start_one_node());
+    shop.activate(&RULES.replace(r#"@approvers("managers")"#, ""));
+    let asked = shop.decide(&call("Ben", "refund", json!({ "amount": 200 })));
+    shop.run("audit erase --tenant shop --person Ben");
+
+    let refused = shop.approve(&shop.key("ben --role approver"), &asked);
+    assert_eq!(refused["code"], "forbidden", "{refused}");
+    let id = asked["decision_id"].as_str().expect("an id");
+    shop.run(&format!("approval deny {id} --approver ben --reason erased"));
+}
