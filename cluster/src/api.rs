@@ -96,6 +96,8 @@ pub trait Service: Send + Sync + 'static {
     /// Returns a pseudonym of the person that a record concerns, if any. An action that has it as
     /// its `context.data_subject` is erased together with that person.
     fn data_subject_of(&self, id: DecisionId) -> Answer<'_, Option<String>>;
+    /// Returns `stored_name` if it identifies the record's user, or a pseudonym if it was redacted.
+    fn user_of(&self, id: DecisionId, stored_name: String) -> Answer<'_, String>;
     /// Records an event in a coding agent's session. Closes the approvals that the agent's user has
     /// answered at the terminal, and raises the `hook-bypassed` alarm if a tool ran without a
     /// decision. A closed approval cannot authorize any action.

@@ -82,6 +82,10 @@ impl Service for ClusterService {
         self.reader.rules.view().last_erasure(tenant).map_or(0, |revision| revision.0)
     }
 
+    fn user_of(&self, id: DecisionId, stored_name: String) -> Answer<'_, String> {
+        reader::user_of(&self.reader, id, stored_name).boxed()
+    }
+
     fn data_subject_of(&self, id: DecisionId) -> Answer<'_, Option<String>> {
         reader::data_subject_of(&self.reader, id).boxed()
     }

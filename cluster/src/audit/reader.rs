@@ -116,6 +116,15 @@ pub async fn data_subject_of(reader: &AuditReader, id: DecisionId) -> Result<Opt
     Ok(Some(pseudonym::encode(&tenant, person)))
 }
 
+/// Returns `stored_name` if it identifies the record's user, or a pseudonym if it was redacted.
+pub async fn user_of(reader: &AuditReader, id: DecisionId, stored_name: String) -> Result<String, Problem> {
+    let event = entry::stored(reader, id).await?.leaf.event;
+    let (_, tenant, _) = event.agent().ok_or_else(|| not_found("decision", id))?;
+    let tenant = reader.rules.view().tenant_of(tenant)?;
+    let is_intact = pseudonym::user_id(&tenant, &stored_name) == event.user();
+    Ok(if is_intact { stored_name } else { pseudonym::encode(&tenant, event.user()) })
+}
+
 /// Returns the tenant of a record.
 pub async fn tenant_of(reader: &AuditReader, id: DecisionId) -> Result<String, Problem> {
     let none = || not_found("record", id);

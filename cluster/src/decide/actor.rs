@@ -138,7 +138,7 @@ impl AgentState {
         let found =
             self.denials.lookup(&self.leader_state.machine().lock().ledger, &actor, &key, self.leader_state.now());
         let (of, wait) = found?;
-        self.leader_state.repeats.count(actor, request.tenant.keys.keyed_id("user", &request.action.user), of);
+        self.leader_state.repeats.count(actor, pseudonym::user_id(&request.tenant, &request.action.user), of);
         Some(repeated_denials::problem(of, wait))
     }
 

@@ -186,7 +186,7 @@ impl Builder {
             cohort: subject.cohort,
             tool: tool.id,
             user: subject.user,
-            named_user: self.id(tenant, "user", &action.user),
+            named_user: self.user_id(tenant, &action.user),
             is_self_reported: action.is_self_reported,
             is_observed,
             region: subject.region,
@@ -226,8 +226,8 @@ impl Builder {
         tool: &'t ToolMatcher,
     ) -> Subject<'t> {
         // An agent chooses its own session ids, so even an unverified user may stand in for one.
-        let session = if action.session.is_empty() && action.is_self_reported {
-            self.id(tenant, "unverified user", &action.user)
+        let session = if action.session.is_empty() && action.is_self_reported && !action.user.is_empty() {
+            tenant.keys.keyed_id("unverified user", self.user_id(tenant, &action.user).0)
         } else {
             self.id(tenant, "session", &action.session)
         };
@@ -238,11 +238,16 @@ impl Builder {
             tool: tool.id,
             also: &tool.also,
             region: self.id(tenant, "region", region_of(leader_state, action)),
-            user: self.id(tenant, "user", action.verified_user()),
+            user: self.user_id(tenant, action.verified_user()),
             is_observation: action.kind == ActionKind::Observation,
             is_critical: action.is_critical,
             has_asked: false,
         }
+    }
+
+    /// Like [`super::pseudonym::user_id`], but caches the ids of names.
+    fn user_id(&mut self, tenant: &Tenant, user: &str) -> KeyedId {
+        super::pseudonym::decode(tenant, user).unwrap_or_else(|| self.id(tenant, "user", user))
     }
 
     /// Returns the ids that the active limits and holds use to match the tool with this name.

@@ -47,7 +47,7 @@ pub fn look_up(
     causes: Result<GrantScope, String>,
 ) -> (GrantFactsV1, Option<GrantClaimV1>) {
     let mut targets = match causes {
-        Ok(scope) => target_digests(tenant, action, tenant.keys.keyed_id("user", &action.user), &scope),
+        Ok(scope) => target_digests(tenant, action, super::pseudonym::user_id(tenant, &action.user), &scope),
         Err(refusal) => return (GrantFactsV1 { refusal, ..GrantFactsV1::default() }, None),
     };
     targets.sort_unstable_by_key(|target| target.0);

@@ -1,4 +1,4 @@
-//! Pseudonyms that stand for a person in `context.data_subject`.
+//! Pseudonyms that stand for a person in `context.data_subject` or `context.user`.
 //!
 //! An observation inherits the person of the decision whose result it reports. The name cannot be
 //! copied from that decision's record, where it may be redacted. The node passes the person's keyed
@@ -24,4 +24,9 @@ pub fn decode(tenant: &Tenant, text: &str) -> Option<KeyedId> {
     let (id, _) = text.strip_prefix(PREFIX)?.split_once(':')?;
     let person = KeyedId(<[u8; 16]>::from_hex(id).ok()?);
     (encode(tenant, person) == text).then_some(person)
+}
+
+/// Returns the keyed id of a user, given a name or a pseudonym.
+pub fn user_id(tenant: &Tenant, user: &str) -> KeyedId {
+    decode(tenant, user).unwrap_or_else(|| tenant.keys.keyed_id("user", user))
 }

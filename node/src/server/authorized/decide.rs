@@ -164,7 +164,8 @@ impl Authorized {
         action.owner = reserves.then(|| self.caller.reservation_owner()).flatten().unwrap_or_default();
         self.check_agent(action)?;
         action.user = user_in(&action.context_json)?;
-        action.is_self_reported = !self.caller.role.may(Permission::Assert);
+        // The result of a self-reported action stays self-reported, whoever submits it.
+        action.is_self_reported |= !self.caller.role.may(Permission::Assert);
         if action.is_self_reported { claims::demote(action) } else { Ok(()) }
     }
 

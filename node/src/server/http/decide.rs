@@ -112,14 +112,17 @@ fn with_leaders<'a>(reply: Reply, call: &Call, answers: impl IntoIterator<Item =
 /// with its source. The response is a decision. If the observation is denied, the content should
 /// not reach the model.
 pub async fn observation(call: Call) -> Handled {
-    observe(&call, &call.body).await
+    observe(&call, &call.body, false).await
 }
 
-async fn observe(call: &Call, body: &str) -> Handled {
-    let decoded = match observed(body) {
+async fn observe(call: &Call, body: &str, is_self_reported: bool) -> Handled {
+    let mut decoded = match observed(body) {
         Ok(line) => decode_for(&line, Strictness::Native, call.own_tenant()),
         Err(problem) => refused(id_in(body), problem),
     };
+    if let Ok(action) = &mut decoded.item {
+        action.is_self_reported = is_self_reported;
+    }
     let echo = request_id_header(call, &decoded);
     let answer = submit_one(call, decoded).await;
     let reply = answer::single(&answer, call.wants_strict_status(), &echo, |decision| decision)?;
@@ -127,7 +130,7 @@ async fn observe(call: &Call, body: &str) -> Handled {
 }
 
 /// Submits the result of an earlier action as an observation in the same session as that action.
-/// The observation inherits the action's data subject.
+/// The observation inherits the action's data subject and user. An unverified user stays unverified.
 async fn observe_result(call: &Call, decision: DecisionId, content: &RawValue) -> Handled {
     let action = call.api.action_of(decision).await?;
     let names =
@@ -136,9 +139,13 @@ async fn observe_result(call: &Call, decision: DecisionId, content: &RawValue) -
     let mut fields: Vec<String> =
         given.map(|(name, text)| format!(r#""{name}":{}"#, serde_json::Value::from(text))).collect();
     if let Some(person) = call.api.service.data_subject_of(decision).await? {
-        fields.push(format!(r#""context":{}"#, serde_json::json!({ "data_subject": person })));
+        let mut context = serde_json::json!({ "data_subject": person });
+        if !action.user.is_empty() {
+            context["user"] = call.api.service.user_of(decision, action.user).await?.into();
+        }
+        fields.push(format!(r#""context":{context}"#));
     }
-    observe(call, &format!(r#"{{{},"content":{content}}}"#, fields.join(","))).await
+    observe(call, &format!(r#"{{{},"content":{content}}}"#, fields.join(",")), action.is_self_reported).await
 }
 
 /// Converts an observation request, `{source, from, content, …}`, into an action of kind

@@ -204,6 +204,10 @@ impl Service for Scripted {
         0
     }
 
+    fn user_of(&self, _: DecisionId, stored_name: String) -> Answer<'_, String> {
+        async move { Ok(stored_name) }.boxed()
+    }
+
     fn data_subject_of(&self, _: DecisionId) -> Answer<'_, Option<String>> {
         async { Ok(None) }.boxed()
     }
