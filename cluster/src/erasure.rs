@@ -33,6 +33,7 @@ pub mod erase;
 pub mod legal_holds;
 mod mentions;
 pub mod messages;
+mod progress;
 mod request;
 
 /// The erasure service. It erases the records of data subjects, unless a legal hold prevents it.
@@ -48,6 +49,7 @@ pub struct Erasure {
     pub reader: Arc<AuditReader>,
     pub storage: Arc<AuditStorage>,
     pub agents: Arc<Agents>,
+    pub progress: progress::SearchProgress,
 }
 
 /// Registers the API handlers for erasures, tenant deletion, legal holds and retention.

@@ -54,15 +54,19 @@ async fn count(
 ) -> RecordCountV1 {
     let clock = &*erasure.env.clock;
     let mut count = RecordCountV1::default();
-    let mut from = None;
+    // A search for a held user's records must finish before the erasure, so a retry resumes it. It
+    // runs oldest first, so that it includes the records that were written in between.
+    let is_resumable = selection.filter.user.is_some();
+    let order = if is_resumable { Order::Ascending } else { Order::Descending };
+    let key = (replica.group.id(), selection.filter, selection.person);
+    let mut from = erasure.progress.get(&key);
     for _ in 0..PAGES_MAX {
         let left = until.saturating_sub(clock.now());
         if left.is_zero() {
             break;
         }
         let filter = selection.filter;
-        let search =
-            Search { filter, order: Order::Descending, from, limit: SEARCH_PAGE_MAX, bytes_max: SEARCH_BYTES_MAX };
+        let search = Search { filter, order, from, limit: SEARCH_PAGE_MAX, bytes_max: SEARCH_BYTES_MAX };
         let searched = timeout(clock, left, replica.store.search(&erasure.reader.index_cache, &search)).await;
         let Some(Ok(page)) = searched else { break };
 
@@ -82,6 +86,9 @@ async fn count(
             return RecordCountV1 { is_complete: true, ..count };
         }
         from = Some(page.reached);
+        if is_resumable && count.records == 0 {
+            erasure.progress.set(key, page.reached);
+        }
         clock.sleep(PAUSE).await;
     }
     count

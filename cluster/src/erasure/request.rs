@@ -47,6 +47,23 @@ struct Survey {
     unsearched: Vec<u32>,
 }
 
+impl Survey {
+    /// Returns the legal holds that are proven to cover none of the records.
+    fn unrelated_holds(&self) -> Vec<ControlRevision> {
+        self.holds.iter().filter(|(.., count)| count.records == 0 && count.is_complete).map(|(id, ..)| *id).collect()
+    }
+
+    /// Returns `true` if only unfinished searches of other people's legal holds prevent the erasure.
+    fn is_undecided(&self, order: &ErasureV1) -> bool {
+        let mut blocking = self.holds.iter().filter(|(id, hold, _)| hold.blocks(*id, order)).peekable();
+        order.is_person
+            && blocking.peek().is_some()
+            && blocking.all(|(_, hold, count)| {
+                count.records == 0 && matches!(hold.scope, LegalScope::Person(held, _) if held != order.subject)
+            })
+    }
+}
+
 /// Erases an agent or a person, or previews the erasure.
 ///
 /// # Errors
@@ -67,14 +84,7 @@ pub(super) async fn erase_subject(
     )
     .await;
 
-    // Between two people, a search that reached its limit is accepted. Otherwise one legal hold in a
-    // long audit trail would prevent the erasure of every other person.
-    let accepts_partial = order.is_person && survey.silent.is_empty();
-    let is_unrelated = |hold: &LegalHoldV1, count: &RecordCountV1| {
-        count.records == 0 && (count.is_complete || (accepts_partial && matches!(hold.scope, LegalScope::Person(..))))
-    };
-    order.unrelated_holds =
-        survey.holds.iter().filter(|(_, hold, count)| is_unrelated(hold, count)).map(|(id, ..)| *id).collect();
+    order.unrelated_holds = survey.unrelated_holds();
     mentions.names.insert(order.subject, name.clone());
     let preview = ErasureView {
         kind: kind.to_owned(),
@@ -93,6 +103,11 @@ pub(super) async fn erase_subject(
     }
     if spec.dry_run {
         return Ok(preview);
+    }
+    if survey.is_undecided(&order) {
+        let detail = "nothing was erased, because the search for records shared with a person under a legal hold has \
+                      not finished; try again to continue it";
+        return Err(Problem::new(Code::NotReady, detail).retry_after_ms(1_000));
     }
     let committed = commit(erasure.control.clone(), caller, ChangeRulesV1::Erase(tenant.id, order)).await;
     let ack = committed.map_err(|problem| name_holds(problem, &preview))?;
@@ -350,6 +365,22 @@ async fn status(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unfinished_search_does_not_clear_a_legal_hold() {
+        let (tenant, from_ns, to_ns, reason, by, at_ns) = Default::default();
+        let scope = LegalScope::Person(KeyedId([1; 16]), KeyedId([2; 16]));
+        let hold = LegalHoldV1 { tenant, scope, from_ns, to_ns, reason, by, at_ns };
+        for is_complete in [false, true] {
+            let count = RecordCountV1 { is_complete, ..RecordCountV1::default() };
+            let holds = vec![(ControlRevision(1), hold.clone(), count)];
+            let survey = Survey { count, holds, silent: Vec::new(), unsearched: Vec::new() };
+            let (tenant, subject, reason, at_ns) = Default::default();
+            let unrelated_holds = survey.unrelated_holds();
+            let order = ErasureV1 { tenant, subject, is_person: true, unrelated_holds, reason, at_ns };
+            assert_eq!(survey.is_undecided(&order), !is_complete);
+        }
+    }
 
     #[test]
     fn only_a_complete_search_reports_that_nothing_matches() {

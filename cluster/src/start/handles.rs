@@ -187,7 +187,7 @@ impl NodeHandles {
                 defaults: fsck; }
             agents = Agents { uses: env, topology, rules, keys, agent_names, replicas, control, reader; }
             erasure = Erasure { uses: env, options, topology, rpc, rules, keys, replicas, control, reader, storage,
-                agents; }
+                agents; defaults: progress; }
             approvals = Approvals { uses: topology, rules, replicas, control, reader; defaults: hooks; }
             auth = Auth { uses: env, machine, rules, control, agents; defaults: tokens, tickets, sessions, admin_keys; }
             holds = Holds { uses: env, options, topology, rules, replicas, control, reader; }
