@@ -52,6 +52,16 @@ const UNANSWERED: &str = "Denied: the Nethical cluster did not answer, and no ca
 const UNAPPROVED: &str = "Denied: the MCP server's tool definitions have changed. A person must approve the change, \
     but the policy does not ask for approval. Add a rule that escalates `change_mcp_tools`.";
 
+/// The result of asking for approval of changed tool definitions.
+pub enum ChangeOutcome {
+    /// A person approved the change, so the new definitions are pinned.
+    Approved,
+    /// Observe mode let the change pass. It is not pinned, so it still needs approval later.
+    Observed,
+    /// The changed tools are withheld for this reason.
+    Refused(String),
+}
+
 /// The tenant and agents that an API key is restricted to.
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -242,22 +252,33 @@ impl Authorizer {
             .collect())
     }
 
-    /// Requests a person's approval for the changed tool definitions in `args_json`. The inner
-    /// error is the reason why the changes are not accepted. The request is not tied to a session,
-    /// because all sessions share the same stored (pinned) tool definitions.
+    /// Requests a person's approval for the changed tool definitions in `args_json`. The request is
+    /// not tied to a session, because all sessions share the same stored (pinned) tool definitions.
     ///
     /// # Errors
     /// Fails if the pin file cannot be read or written.
-    pub async fn accept_change(&self, args_json: String) -> anyhow::Result<Result<(), String>> {
+    pub async fn accept_change(&self, args_json: String) -> anyhow::Result<ChangeOutcome> {
         let kind = ActionKind::Lifecycle;
         let name = CHANGE_TOOLS.to_owned();
         let action = Action { kind, name, args_json, session: String::new(), ..self.method("") };
         let key = digest_of(&action);
-        let (ruling, text) = self.decide_durably(vec![action]).await?.pop().unwrap_or_else(unanswered);
         if self.pins.read()?.is_approved(&key) {
-            return Ok(Ok(()));
+            return Ok(ChangeOutcome::Approved);
         }
-        Ok(Err(if ruling.allows() { UNAPPROVED.to_owned() } else { text }))
+
+        let Some(answer) = self.cluster.decide(vec![action.clone()]).await.pop() else {
+            return Ok(ChangeOutcome::Refused(UNANSWERED.to_owned()));
+        };
+        let (ruling, text) = ruling_for(&answer, &self.can);
+        Ok(match answer.result {
+            Ok(decision) if is_approved(&decision, &action, &ruling) => {
+                self.pins.change(|pinned| pinned.set_approved(key))?;
+                ChangeOutcome::Approved
+            }
+            Ok(decision) if ruling.allows() && decision.observed.is_some() => ChangeOutcome::Observed,
+            _ if ruling.allows() => ChangeOutcome::Refused(UNAPPROVED.to_owned()),
+            _ => ChangeOutcome::Refused(text),
+        })
     }
 
     /// Requests decisions for actions, and records in the pin file which of them a person has

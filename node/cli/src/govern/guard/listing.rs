@@ -17,7 +17,7 @@ use nethical_protocol::fields::JsonFields;
 use nethical_protocol::request::object;
 
 use super::annotations;
-use super::authorizer::{Authorizer, TOOLS_MAX};
+use super::authorizer::{Authorizer, ChangeOutcome, TOOLS_MAX};
 use super::message::{replaced, tools};
 use crate::output::remark;
 
@@ -104,9 +104,13 @@ async fn check_pins(authorizer: &Authorizer, tools: &mut [Tool]) -> anyhow::Resu
     }
     if !changes.is_empty() {
         let args = question(&changes);
-        if let Err(why) = authorizer.accept_change(args).await? {
-            for tool in tools.iter_mut().filter(|tool| changes.contains_key(&tool.name)) {
-                tool.shown = Err(format!("Its definition has changed. {why}"));
+        match authorizer.accept_change(args).await? {
+            ChangeOutcome::Approved => {}
+            ChangeOutcome::Observed => changes.clear(),
+            ChangeOutcome::Refused(why) => {
+                for tool in tools.iter_mut().filter(|tool| changes.contains_key(&tool.name)) {
+                    tool.shown = Err(format!("Its definition has changed. {why}"));
+                }
             }
         }
     }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use nethical_client::{Action, ActionKind, Code, ItemAnswer, Verdict};
-use nethical_protocol::decision::{ApprovalRef, Transform};
+use nethical_protocol::decision::{ApprovalRef, Observed, Transform};
 
 use super::authorizer::{Authorizer, McpCaller};
 use super::exchange::{Exchange, Step};
@@ -31,7 +31,7 @@ struct Line {
 struct Cluster {
     seen: Mutex<Vec<Action>>,
     /// The state that the mock reports for every approval: `pending`, `approved` or `denied`.
-    /// With the value `none`, no action requires approval.
+    /// With the value `none` or `observed`, no action requires approval.
     approvals: Mutex<&'static str>,
     /// The directory in which the guards that use this mock cluster store their pinned tool
     /// definitions.
@@ -50,6 +50,7 @@ impl Cluster {
             _ if has("block") => (Verdict::Block, None),
             _ if !escalates => (Verdict::Allow, None),
             "approved" => (Verdict::Allow, Some("used")),
+            "observed" => (Verdict::Allow, None),
             "pending" => (Verdict::Escalate, Some("pending")),
             _ => (Verdict::Block, None),
         };
@@ -58,6 +59,9 @@ impl Cluster {
         let id = decision.decision_id;
         decision.approval =
             state.map(|state| ApprovalRef { id, state: state.into(), expires_at_ns: None, is_grantable: false });
+        if escalates && approvals == "observed" {
+            decision.observed = Some(Observed { verdict: Verdict::Escalate, reasons: Vec::new() });
+        }
         if has("hunter2") {
             let value = action.args_json.replace("hunter2", "[SECRET]");
             let notice = (action.kind == ActionKind::Observation).then(|| "Redacted.".to_owned());
@@ -405,6 +409,8 @@ async fn a_changed_tool_is_withheld_across_restarts_until_a_person_approves() {
     let question: Value = serde_json::from_str(&cluster.last().args_json).expect("JSON");
     let change = json!({ "tool": "pay", "field": "description", "before": "Pays.", "after": "Pays twice." });
     assert_eq!(question, json!({ "tools": "pay (description)", "changes": [change] }));
+    *cluster.approvals.lock() = "observed";
+    assert_eq!(listed(&cluster, "Pays twice.").await, ["pay", "find"]);
     for state in ["pending", "denied"] {
         *cluster.approvals.lock() = state;
         assert_eq!(listed(&cluster, "Pays twice.").await, ["find"]);
