@@ -323,6 +323,7 @@ impl Quota {
             changed: limit.changed,
             is_held: false,
             is_gate: false,
+            is_overrun: false,
             lease,
             kept,
         }
@@ -331,6 +332,14 @@ impl Quota {
     /// Returns `true` if there is room for another counter of this tenant.
     fn admits(&self, tenant: KeyedId) -> bool {
         self.buckets.tenants().admits(tenant, COUNTERS_PER_GROUP_MAX)
+    }
+
+    /// Makes the budgets that would deny an observed action count it, because the units are really
+    /// spent. Rate and concurrency limits do not count it, so that they have no backlog later.
+    pub(crate) fn allow_overruns(&self, check: &mut QuotaCheck) {
+        for item in check.items.iter_mut().filter(|item| item.enforces() && report(item).violated) {
+            item.is_overrun = self.limits.get(item.key.limit).is_some_and(Limit::is_budget);
+        }
     }
 
     /// Charges the checked limits if the action is allowed, and returns their state, ordered by
@@ -372,8 +381,8 @@ impl Quota {
         let charged = self.charged(item, now_ns);
         if let Some(lease) = item.lease {
             match item.mode {
-                LimitMode::Enforce => self.leases.spend(lease, item.cost, now_ns),
-                LimitMode::Shadow | LimitMode::Soft => self.leases.overdraw(lease, item.meter, item.cost, now_ns),
+                LimitMode::Enforce if !item.is_overrun => self.leases.spend(lease, item.cost, now_ns),
+                _ => self.leases.overdraw(lease, item.meter, item.cost, now_ns),
             }
         }
         let Some(charged) = charged else { return false };

@@ -96,6 +96,9 @@ impl Ledger {
         if let Some(gate) = &decide.billing.gate {
             self.quota.check_gate(&mut check, &subject, gate);
         }
+        if decide.is_observed {
+            self.quota.allow_overruns(&mut check);
+        }
         check
     }
 

@@ -26,6 +26,8 @@ pub(super) struct LimitCheck {
     pub(super) is_held: bool,
     /// Whether the cost only has to be available, and is not charged. See [`super::charge`].
     pub(super) is_gate: bool,
+    /// Whether an enforced budget is charged beyond its cap, because observe mode lets the action run.
+    pub(super) is_overrun: bool,
     /// Units that this action may not use because they are set aside for critical actions.
     pub(super) kept: u64,
 }
@@ -71,7 +73,8 @@ impl LimitCheck {
     /// Returns `true` if the limit is charged when the action is allowed.
     pub(super) fn is_charged(&self) -> bool {
         let has_capacity = matches!(self.fit, CapacityCheck::Available | CapacityCheck::Ahead);
-        let counts = has_capacity || (self.mode == LimitMode::Soft && self.fit != CapacityCheck::NoCounter);
+        let may_exceed = self.mode == LimitMode::Soft || self.is_overrun;
+        let counts = has_capacity || (may_exceed && self.fit != CapacityCheck::NoCounter);
         counts && self.cost > 0 && self.takes_space()
     }
 

@@ -13,7 +13,7 @@ use nethical_protocol::limits::{
     SESSIONS_BYTES_MAX,
 };
 
-use crate::bench::{Bench, SECOND_NS, id};
+use crate::bench::{Bench, SECOND_NS, id, limit};
 
 /// Returns an up-to-date action in the conversation of one customer.
 fn action(bench: &Bench, customer: usize) -> DecideV1 {
@@ -258,4 +258,16 @@ fn observe_mode_does_not_override_an_approver() {
     assert_eq!(resume(&mut bench), Verdict::Escalate);
     bench.apply(HeaderV1::DecideApproval(bench.word(approval, false, "ann")));
     assert_eq!(resume(&mut bench), Verdict::Block);
+}
+
+#[test]
+fn an_observed_action_counts_against_a_budget_that_would_deny_it() {
+    let mut bench = Bench::ready();
+    bench.fact(ControlFact::Limit(limit(1, "requests", LimitKind::Lifetime { cap: 10 })));
+    for _ in 0..2 {
+        let decided =
+            attempt(&mut bench, 0, Verdict::Allow, |decide| (decide.is_observed, decide.costs[0].amount) = (true, 6));
+        assert_eq!(decided.verdict, Verdict::Allow);
+    }
+    assert_eq!(attempt(&mut bench, 0, Verdict::Allow, |_| {}).verdict, Verdict::Block);
 }
