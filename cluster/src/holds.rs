@@ -122,8 +122,13 @@ async fn lift(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result<
             return on_agent(&holds, tenant, agent, &spec, true).await;
         }
         let lifted = listing::lift_all(&holds, &caller.credential, &spec).await;
+        if let Ok((ack, _)) = &lifted {
+            await_revision(&holds.control, ack.revision).await;
+        }
         let released = match &lifted {
             Err(problem) if problem.code != Code::NotHeld => None,
+            // The request was only one of several required approvals.
+            Ok(_) if missing(&holds, &spec) > 0 => None,
             _ => offenders::release(&holds, &caller.credential, &spec.scope).await?,
         };
         let (ack, warning) = match released {

@@ -5,14 +5,13 @@
 
 use std::sync::Arc;
 
-use hex::FromHex;
-
 use nethical_protocol::action::Action;
 use nethical_protocol::control::{ControlAck, HoldScope};
 use nethical_protocol::error::Problem;
-use nethical_protocol::ids::{KeyedId, NodeId};
+use nethical_protocol::ids::NodeId;
 
 use crate::control::change::submit_change_as;
+use crate::decide::actor::pseudonym;
 use crate::holds::Holds;
 use crate::holds::leader::TIMEOUT;
 use crate::holds::messages::{OffenderHoldRequestV1, OffenderHoldResponseV1, OffenderV1};
@@ -20,15 +19,13 @@ use crate::replicas::leaders::{call_owners, check_handoffs_known, confirmed_loca
 use crate::rules::ControlCommandV1;
 use crate::rules::view::Tenant;
 
-/// Marks a keyed id that stands for a name which is redacted, erased or expired.
-const UNNAMED_PREFIX: &str = "unnamed:";
-
 /// Returns the scope under which an automatic hold is listed and lifted. `action` is the recorded
-/// action that triggered the hold, if it is readable.
+/// action that triggered the hold, if it is readable. A pseudonym stands for a name that is redacted,
+/// erased or expired.
 pub fn scope_of(tenant: &Tenant, offender: &OffenderV1, action: Option<&Action>) -> HoldScope {
     let name = |purpose: &str, recorded: Option<&String>| match recorded {
-        Some(name) if keyed_id(tenant, purpose, name) == offender.id => name.clone(),
-        _ => format!("{UNNAMED_PREFIX}{}", hex::encode(offender.id.0)),
+        Some(name) if pseudonym::keyed_id(tenant, purpose, name) == offender.id => name.clone(),
+        _ => pseudonym::encode(tenant, offender.id),
     };
     let tenant = tenant.spec.tenant.clone();
     if offender.is_user {
@@ -36,11 +33,6 @@ pub fn scope_of(tenant: &Tenant, offender: &OffenderV1, action: Option<&Action>)
     } else {
         HoldScope::Session { tenant, session: name("session", action.map(|action| &action.session)) }
     }
-}
-
-fn keyed_id(tenant: &Tenant, purpose: &str, name: &str) -> KeyedId {
-    let unnamed = name.strip_prefix(UNNAMED_PREFIX).and_then(|digits| <[u8; 16]>::from_hex(digits).ok());
-    unnamed.map_or_else(|| tenant.keys.keyed_id(purpose, name), KeyedId)
 }
 
 /// Lifts the automatic holds on a scope. Returns `None` if it is known to have none.
@@ -51,7 +43,7 @@ pub async fn release(holds: &Arc<Holds>, by: &str, scope: &HoldScope) -> Result<
         _ => return Ok(None),
     };
     let Some(tenant) = holds.rules.view().tenant(tenant).cloned() else { return Ok(None) };
-    let id = keyed_id(&tenant, purpose, name);
+    let id = pseudonym::keyed_id(&tenant, purpose, name);
 
     let partitions = holds.topology.now().partitions_of_tenant(&tenant.spec);
     let request = |group, ended_below| OffenderHoldRequestV1 { group, ended_below, tenant: tenant.id, id };

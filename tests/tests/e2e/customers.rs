@@ -159,7 +159,11 @@ fn an_attacker_is_quarantined_alone_and_can_be_released() {
     assert!(bystander["verdict"] == "allow" && bystander["risk"]["score"] == 0, "{bystander}");
     let listed = shop.run("hold list");
     assert!(listed["holds"][0]["user"] == "eve" && listed["holds"][0]["automatic"] == true, "{listed}");
-    shop.run("hold lift --tenant shop --user eve");
+    shop.run("hold place --tenant shop --user eve --effect restrict --approvers 2");
+    let lift = ["hold", "lift", "--tenant", "shop", "--user", "eve", "--approver", "ann"];
+    assert_eq!(shop.0.cli(1, &lift).expect("the command runs").0, 3);
+    assert_eq!(search("eve")["allowed"], false);
+    shop.run("hold lift --tenant shop --user eve --approver max");
     assert_eq!(search("eve")["allowed"], true);
     assert_eq!(shop.run("hold list")["holds"], json!([]));
 }

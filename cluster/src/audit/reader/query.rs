@@ -30,6 +30,7 @@ use nethical_protocol::limits::{NAME_BYTES_MAX, SEARCH_BYTES_MAX, SEARCH_PAGE_MA
 
 use crate::audit::reader::messages::SearchRequestV1;
 use crate::audit::reader::{AuditReader, StoredRecord, entry};
+use crate::decide::actor::pseudonym;
 use crate::residency::VisiblePartitions;
 use crate::rules::view::ControlView;
 use crate::runtime::message::Message;
@@ -283,7 +284,7 @@ fn filter_of(reader: &AuditReader, view: &ControlView, query: &EntryQuery) -> Re
         (Some(name), Some(_)) if name.is_empty() || name.len() > NAME_BYTES_MAX => {
             Err(malformed(format!("{purpose} must be 1 to {NAME_BYTES_MAX} bytes long")))
         }
-        (Some(name), Some(tenant)) => Ok(Some(tenant.keys.keyed_id(purpose, name))),
+        (Some(name), Some(tenant)) => Ok(Some(pseudonym::keyed_id(tenant, purpose, name))),
     };
     let risk = |risk: Option<u16>| match risk {
         Some(risk) if risk > RISK_MAX => Err(malformed(format!("a risk score must be between 0 and {RISK_MAX}"))),

@@ -28,5 +28,10 @@ pub fn decode(tenant: &Tenant, text: &str) -> Option<KeyedId> {
 
 /// Returns the keyed id of a user, given a name or a pseudonym.
 pub fn user_id(tenant: &Tenant, user: &str) -> KeyedId {
-    decode(tenant, user).unwrap_or_else(|| tenant.keys.keyed_id("user", user))
+    keyed_id(tenant, "user", user)
+}
+
+/// Returns the keyed id of a name for `purpose`, or the id in a pseudonym.
+pub fn keyed_id(tenant: &Tenant, purpose: &str, name: &str) -> KeyedId {
+    decode(tenant, name).unwrap_or_else(|| tenant.keys.keyed_id(purpose, name))
 }
