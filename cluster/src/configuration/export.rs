@@ -53,7 +53,8 @@ pub(super) fn tenant(spec: &TenantSpec) -> TenantSpec {
         storage_redaction: unless_default(spec.storage_redaction),
         detectors_off: unless_default(spec.detectors_off),
         sla: unless_default(spec.sla),
-        mode: unless_default(spec.mode),
+        // Always state the mode, so that applying an export restores enforcement.
+        mode: Some(spec.mode.unwrap_or_default()),
         text_search: unless_default(spec.text_search),
         time_zone: spec.time_zone.filter(|zone| zone != UTC),
         tool_aliases: unless_default(spec.tool_aliases),

@@ -11,6 +11,7 @@ use nethical_policy::layer::Layered;
 use nethical_protocol::api::{ApplyRequest, ChannelRequest, ItemChange, ItemState, PolicySpec, PriceChange};
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::control::{EVERY_TENANT, LimitEdit, LimitOwner, LimitSpec, TenantSpec};
+use nethical_protocol::decision::EnforcementMode;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::settings::quarantine::QuarantineSpec;
 use nethical_protocol::topology::Topology;
@@ -205,10 +206,12 @@ impl Planner<'_> {
             storage_redaction = Default::default();
             detectors_off = Vec::new();
             sla = Default::default();
-            mode = Default::default();
             text_search = false;
             time_zone = export::UTC.to_owned();
             tool_aliases = Default::default();
+        }
+        if old.mode == Some(EnforcementMode::Observe) {
+            reset! { mode = EnforcementMode::Enforce; }
         }
     }
 
