@@ -90,7 +90,8 @@ fn decided(decision: &Decision, can: &Capabilities) -> (Ruling, String) {
             (None, false) => (refusal, format!("Denied until a person approves it{why} (approval {}).", approval.id)),
         },
         (verdict, _) if verdict == Verdict::Terminate || is_over => {
-            (Ruling::Stop, format!("Denied, and the agent is terminated{why} (decision {id})."))
+            let what = if is_over { "the agent" } else { "this run" };
+            (Ruling::Stop, format!("Denied, and {what} is terminated{why} (decision {id})."))
         }
         _ => (refusal, format!("Denied{why}{} (decision {id}).", wait(decision.retry_after_ms))),
     }

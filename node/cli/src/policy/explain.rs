@@ -6,6 +6,7 @@ use itertools::Itertools;
 use nethical_protocol::api::{ExplainDecision, ExplainedRule, Explanation};
 use nethical_protocol::ids::DecisionId;
 
+use crate::audit::query::verdict_text;
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Format};
 
@@ -28,7 +29,7 @@ pub async fn run(args: ExplainArgs, format: Format) -> anyhow::Result<()> {
 fn render(found: &Explanation) -> String {
     let decision = &found.decision;
     let word = |name: &str| found.action.as_ref().and_then(|action| action[name].as_str()).unwrap_or("?").to_owned();
-    let verdict = decision.verdict.as_str();
+    let verdict = verdict_text(decision);
     let mut lines = vec![format!(
         "{}: {verdict}. {}/{} requested {} ({}).",
         decision.decision_id,
@@ -39,6 +40,9 @@ fn render(found: &Explanation) -> String {
     )];
     for reason in &decision.reasons {
         lines.push(format!("  {}: {}", reason.code, reason.detail));
+    }
+    for reason in decision.observed.iter().flat_map(|observed| &observed.reasons) {
+        lines.push(format!("  {} (observe mode, not enforced): {}", reason.code, reason.detail));
     }
     lines.extend(found.incomplete_reason.iter().map(|why| {
         format!(

@@ -151,7 +151,7 @@ fn messages_explain_the_ruling_and_the_next_step() {
         (boxed, "Denied: this caller cannot fulfil the obligation sandbox; work: ordinary work (decision 3.1.42)."),
         (both, "Denied: this caller cannot fulfil the obligation sandbox; work: ordinary work (decision 3.1.42)."),
         (full, "Denied: work: ordinary work; retry in 2 s (decision 3.1.42)."),
-        (decision(Verdict::Terminate), "Denied, and the agent is terminated: work: ordinary work (decision 3.1.42)."),
+        (decision(Verdict::Terminate), "Denied, and this run is terminated: work: ordinary work (decision 3.1.42)."),
     ] {
         assert_eq!(rule_on(decision, &Capabilities { wait: true, ..Capabilities::default() }), expected);
     }

@@ -165,7 +165,6 @@ async fn check_settings(one: &Installed, hook: &Hook) -> (State, String) {
 
 /// Checks that the installed hook allows a harmless call and denies a dangerous one.
 async fn check_verdicts(one: &Installed) -> Vec<(State, String)> {
-    let advice = "Check `nethical hold list` and `nethical policy show --effective`.";
     let mut found = Vec::new();
     for command in [HARMLESS, DANGEROUS] {
         let answer = match run_hook(one, command).await {
@@ -176,6 +175,12 @@ async fn check_verdicts(one: &Installed) -> Vec<(State, String)> {
             return vec![(State::Warning, "the hook only records calls. Reinstall it without --observe.".to_owned())];
         }
         let is_expected = if command == HARMLESS { coder::reason_in(&answer).is_none() } else { is_denial(&answer) };
+        let advice = if command == HARMLESS {
+            "Check `nethical hold list` and `nethical policy show --effective`. If the agent is terminated, two \
+             approvers must run `nethical agent release`."
+        } else {
+            "Check `nethical policy show --effective`, and whether `nethical tenant list` shows observe mode."
+        };
         let summary = format!("test call `{command}`: {}", coder::describe_answer(&answer));
         found.push(if is_expected { (State::Ok, summary) } else { (State::Failed, format!("{summary} {advice}")) });
     }

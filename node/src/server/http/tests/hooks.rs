@@ -93,7 +93,7 @@ async fn every_agent_gets_responses_in_its_own_format() {
         (
             "codex",
             with_verdict(Verdict::Terminate),
-            answer_with(deny("Denied, and the agent is terminated: rule r1 (decision 2.1.42).")),
+            answer_with(deny("Denied, and this run is terminated: rule r1 (decision 2.1.42).")),
         ),
         ("codex", escalated(), answer_with(deny(later))),
         ("codex", changed(), answer_with(json!({ "permissionDecision": "allow", "updatedInput": { "command": "x" } }))),
