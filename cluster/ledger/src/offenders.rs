@@ -11,6 +11,7 @@
 //! action that needs a new entry. Counting that action against the agent would let an anonymous
 //! attacker stop all users, and an attacker with that many ids has no history to lose anyway.
 
+use nethical_protocol::action::ActionKind;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{GroupId, KeyedId};
 use nethical_protocol::limits::{OFFENDERS_PER_GROUP_MAX, SESSION_IDLE_S};
@@ -62,6 +63,21 @@ impl Offender {
             return !self.is_user && is_old(self.used_ns);
         }
         self.risk.violations == 0 || is_old(self.risk.recent_ns[0])
+    }
+}
+
+impl DecideV1 {
+    /// Returns the user who answers for the action, or [`KeyedId::NONE`] if its session does. Content
+    /// that the user did not write, such as a poisoned review, stops only the session that read it.
+    pub(crate) fn accountable_user(&self) -> KeyedId {
+        let is_prompt = self.marks.as_ref().is_some_and(|marks| marks.has_prompt);
+        let is_foreign = self.kind == ActionKind::Observation && !is_prompt;
+        if is_foreign && !self.session.is_none() { KeyedId::NONE } else { self.user }
+    }
+
+    /// Returns the key under which the action's violation or hold is stored.
+    pub(crate) fn offender_key(&self) -> Requester {
+        Requester::new(self.actor, self.session, self.accountable_user())
     }
 }
 

@@ -89,7 +89,7 @@ impl Ledger {
         let goes_ahead = decided.verdict.is_allowed();
         self.store_agent(decide, profiles.agent);
         if let Some(offender) = profiles.offender {
-            self.offenders.put(decide.requester(), offender);
+            self.offenders.put(decide.offender_key(), offender);
         }
         self.quota.track_denials(&judgement);
         let ahead = match goes_ahead {

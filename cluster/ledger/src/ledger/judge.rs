@@ -152,7 +152,7 @@ impl Ledger {
         agent: AgentEntry,
         judgement: QuotaCheck,
     ) -> PendingDecision {
-        let offender = self.offender(now_ns, decide.session_key(), decide.user, decide.is_self_reported);
+        let offender = self.offender(now_ns, decide.session_key(), decide.accountable_user(), decide.is_self_reported);
         let mut profiles = Profiles { agent, offender };
         let mut sample = sample_of(decide);
         if let Some(session) = self.sessions.get(&decide.session_key()) {
@@ -179,7 +179,7 @@ impl Ledger {
         results.extend(stuck(&findings).map(|calls| (Reverse(Verdict::Restrict), ReasonV1::Repetition(calls))));
         let mut new_hold =
             self.triggered_hold(now_ns, decide, &profiles, &assessment, &findings, most_severe_verdict(&results));
-        if offender.is_some() && !self.offenders.has_room(&decide.requester()) {
+        if offender.is_some() && !self.offenders.has_room(&decide.offender_key()) {
             let not_stored = new_hold.take_if(|new| matches!(new.reason, ReasonV1::OffenderHoldPlaced(_)));
             if assessment.violates || not_stored.is_some() {
                 results.push((Reverse(Verdict::Block), ReasonV1::OffendersFull));

@@ -271,3 +271,12 @@ fn an_observed_action_counts_against_a_budget_that_would_deny_it() {
     }
     assert_eq!(attempt(&mut bench, 0, Verdict::Allow, |_| {}).verdict, Verdict::Block);
 }
+
+#[test]
+fn a_poisoned_result_stops_its_session_but_not_its_reader() {
+    let mut bench = Bench::ready();
+    attempt(&mut bench, 0, Verdict::Terminate, |decide| decide.kind = ActionKind::Observation);
+
+    assert_eq!(attempt(&mut bench, 0, Verdict::Allow, |_| {}).verdict, Verdict::Block);
+    assert_eq!(attempt(&mut bench, 0, Verdict::Allow, |decide| decide.session = id("new")).verdict, Verdict::Allow);
+}
