@@ -111,6 +111,8 @@ test("an approver sees only the queue, filters it, and learns which answers of a
 
   await page.getByLabel("Select page").check();
   await press(button(page, "Approve 25"));
+  // Enter in the reason field must not confirm the batch.
+  await page.getByLabel("Reason (optional)").press("Enter");
   const other = await cluster.key("otto", "approver", "airline");
   await cluster.call(`/v1/approvals/${contested.decision_id}/deny`, { approver: "otto" }, other);
   const dialog = page.getByRole("dialog");

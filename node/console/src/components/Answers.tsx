@@ -98,6 +98,7 @@ export function BatchButton({ verb, approvals }: { verb: Verb; approvals: View[]
         label="Reason (optional)"
         name="reason"
         maxLength={256}
+        onKeyDown={(event) => event.key === "Enter" && event.preventDefault()}
         hint="Recorded with each answer, under your name."
       />
     </ChangeButton>
