@@ -34,6 +34,7 @@ test("screenshots of the overview, and of the approval and session for a prompt 
     await expect(source).toBeVisible();
     await take("approval");
 
+    await page.setViewportSize(DESKTOP);
     await link(page, "View session").click();
     await expect(card(page, "Conversation").filter({ has: source })).toBeVisible();
     await take("session");
