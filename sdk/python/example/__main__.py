@@ -95,7 +95,9 @@ def approve(cluster: Cluster, key: str, saved_chat: str) -> None:
     check("Before the manager answers, the call keeps waiting.", resume().approval == approval)
 
     manager = cluster.run("key create maria --role approver --tenant shop")
-    print(cluster.run(f"approval show {approval}", key=manager))
+    request = cluster.run(f"approval show {approval}", key=manager)
+    print(request)
+    check("The manager sees what Ben asked for.", MESSAGES["ben"] in request)
     cluster.run(f"approval approve {approval} --reason 'arrived damaged'", key=manager)
 
     agent.serve(Chat("another-chat", "ben", MESSAGES["ben"]))

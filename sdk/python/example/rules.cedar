@@ -19,3 +19,8 @@ unless { context.facts.identity_verified };
 @reason("this tool is not available for customer support")
 forbid (principal, action == Action::"tool_call", resource)
 unless { ["refund"].contains(context.action.name) };
+
+// This rule stops nothing. It stores the customers' messages, so that a manager can read the request.
+@id("keep-user-messages") @verdict("restrict") @obligation("log-full")
+forbid (principal, action == Action::"observation", resource)
+when { context.args has from && context.args.from == "user" };
