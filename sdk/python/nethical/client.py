@@ -336,17 +336,17 @@ class Nethical:
         return extension(self, server, observe)
 
     def _decided(self, path: str, request: Mapping[str, Any]) -> Decision:
+        decision = self._fail_open.decide(path, request, self._ask) if self._fail_open else self._ask(path, request)
+        tracing.note(decision)
+        return decision
+
+    def _ask(self, path: str, request: Mapping[str, Any]) -> Decision:
         def parse_reply(reply: Reply) -> Decision:
             if reply.status == 200:
                 return read(reply.body, request, self._supported_obligations)
             return repeated(reply.body, request)
 
-        def ask() -> Decision:
-            return self._cluster.ask(path, request, str(request["request_id"]), parse_reply)
-
-        decision = self._fail_open.decide(request, ask) if self._fail_open else ask()
-        tracing.note(decision)
-        return decision
+        return self._cluster.ask(path, request, str(request["request_id"]), parse_reply)
 
 
 def _settled(reply: Reply) -> None:

@@ -72,11 +72,7 @@ class Cluster:
         circuit breakers are open. If the request does not contain a tenant and agent, as with a settlement,
         `about` supplies them for routing.
         """
-        body = None if request is None else _encoded(request)
-        if body is not None and len(body) > _BODY_BYTES_MAX:
-            detail = f"the request has {len(body)} bytes; at most {_BODY_BYTES_MAX} are accepted"
-            raise Refused("too-large", detail, "Send less content.", request_id)
-
+        body = None if request is None else encoded(request, request_id)
         health = self._monitor.current() if self._monitor else Health.UP
         if health is Health.UNREACHABLE:
             raise Unavailable("no node is reachable", request_id, maybe_decided=False, is_outage=True)
@@ -138,11 +134,16 @@ def _pause(walk: Walk) -> float:
     return 0.0 if rounds == 0 else longest * random.uniform(0.5, 1)
 
 
-def _encoded(request: Mapping[str, Any]) -> bytes:
+def encoded(request: Mapping[str, Any], request_id: str) -> bytes:
+    """Return the body of a request. Raises an error if it is not JSON data or is too large."""
     try:
-        return json.dumps(request, allow_nan=False, separators=(",", ":")).encode()
+        body = json.dumps(request, allow_nan=False, separators=(",", ":")).encode()
     except (TypeError, ValueError, RecursionError) as error:
         raise Misconfigured(f"the action cannot be encoded as JSON: {error}") from error
+    if len(body) > _BODY_BYTES_MAX:
+        detail = f"the request has {len(body)} bytes; at most {_BODY_BYTES_MAX} are accepted"
+        raise Refused("too-large", detail, "Send less content.", request_id)
+    return body
 
 
 def _classify(reply: Reply, node: Node, maybe_decided: bool) -> _Trouble:

@@ -1,58 +1,55 @@
-"""Allows actions without a decision during an outage, unless they are known to need approval."""
+"""Allows actions without a decision during an outage, unless the cluster has recently denied them."""
 
 from __future__ import annotations
 
-import hashlib
-import json
 import logging
-from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from typing import Any
 
 from . import scope
+from .backlog import Backlog
+from .cluster import encoded
 from .decision import Decision
+from .denials import Denials
 from .errors import Unavailable
 
 _LOG = logging.getLogger("nethical")
-_EXCLUDED_MAX = 65_536
-#: The fields that identify a call, together with its user. Facts are left out, because they can change.
-_CALL_FIELDS = ("tenant", "agent_id", "session", "name", "args", "source", "content")
+_OBSERVATIONS = "/v1/observations"
 
 
 class FailOpen:
     """The fallback of a client and its copies."""
 
     def __init__(self) -> None:
-        #: The digests of the most recent calls that only the cluster may allow.
-        self._excluded: OrderedDict[bytes, None] = OrderedDict()
+        self._denials = Denials()
+        self._backlog = Backlog()
 
-    def decide(self, request: Mapping[str, Any], ask: Callable[[], Decision]) -> Decision:
+    def decide(
+        self, path: str, request: Mapping[str, Any], ask: Callable[[str, Mapping[str, Any]], Decision]
+    ) -> Decision:
         """Return the cluster's decision from `ask`, or allow the request during an outage."""
+
+        def send(body: Mapping[str, Any], to: str = _OBSERVATIONS) -> Decision:
+            decision = ask(to, body)
+            self._denials.record(decision)
+            return decision
+
         try:
-            decision = ask()
+            self._backlog.deliver(request, send)
+            decision = send(request, path)
         except Unavailable as error:
             if scope.current().fail_closed:
                 # The model reads this error, and may repeat a resumed call as a new one.
-                self._exclude(request)
+                self._denials.add(request)
+            if not error.is_outage or self._denials.covers(request):
                 raise
-            if not error.is_outage or _digest(request) in self._excluded:
-                raise
+            encoded(request, request["request_id"])  # If the backlog failed, the request has not been validated.
+            if path == _OBSERVATIONS:
+                self._backlog.add(request)
             return _allow(request, error.why)
 
-        if decision.verdict == "escalate":
-            self._exclude(request)
+        self._backlog.drain_one(send)
         return decision
-
-    def _exclude(self, request: Mapping[str, Any]) -> None:
-        self._excluded[_digest(request)] = None
-        if len(self._excluded) > _EXCLUDED_MAX:
-            self._excluded.popitem(last=False)
-
-
-def _digest(request: Mapping[str, Any]) -> bytes:
-    user = request.get("context", {}).get("user")
-    call = [user.get("id") if isinstance(user, Mapping) else user, *map(request.get, _CALL_FIELDS)]
-    return hashlib.sha256(json.dumps(call, sort_keys=True).encode()).digest()
 
 
 def _allow(request: Mapping[str, Any], why: str) -> Decision:

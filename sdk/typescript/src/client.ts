@@ -324,10 +324,14 @@ export class Nethical {
   }
 
   async #decided(path: string, request: Json): Promise<Decision> {
+    if (!this.#settings.failOpen) return this.#ask(path, request);
+    return this.shared.fallback.decide(path, request, this.#ask.bind(this));
+  }
+
+  async #ask(path: string, request: Json): Promise<Decision> {
     const supportedObligations = new Set(this.#settings.supportedObligations);
-    const answer = this.#cluster.ask(path, request, String(request.request_id), ({ status, body }) =>
+    return this.#cluster.ask(path, request, String(request.request_id), ({ status, body }) =>
       status === 200 ? read(body, request, supportedObligations) : repeated(body, request),
     );
-    return this.#settings.failOpen ? this.shared.fallback.decide(request, answer) : answer;
   }
 }

@@ -66,13 +66,7 @@ export class Cluster {
    * `about` supplies them for routing.
    */
   async ask<T>(path: string, request: Json, requestId: string, read: (reply: Reply) => T, about = request): Promise<T> {
-    const body = JSON.stringify(request);
-    const bytes = new TextEncoder().encode(body).length;
-    if (bytes > BODY_BYTES_MAX) {
-      const detail = `the request has ${bytes} bytes; at most ${BODY_BYTES_MAX} are accepted`;
-      throw new Refused("too-large", detail, "Send less content.", requestId);
-    }
-
+    const body = encoded(request, requestId);
     let health = this.#monitor ? await this.#monitor.current() : "up";
     if (health === "unreachable") throw new Unavailable("no node is reachable", requestId, false, true);
 
@@ -161,4 +155,15 @@ function classify({ status, body }: Reply, node: Node, maybeDecided: boolean): T
   }
   if (code === "request-too-old") throw new Unavailable(why, String(id), true);
   return { failure, why, maybeDecided: !isFinal };
+}
+
+/** Returns the body of a request. Throws `Refused` if it is too large. */
+export function encoded(request: Json, requestId: string): string {
+  const body = JSON.stringify(request);
+  const bytes = new TextEncoder().encode(body).length;
+  if (bytes > BODY_BYTES_MAX) {
+    const detail = `the request has ${bytes} bytes; at most ${BODY_BYTES_MAX} are accepted`;
+    throw new Refused("too-large", detail, "Send less content.", requestId);
+  }
+  return body;
 }

@@ -1,48 +1,42 @@
-/** Allows actions without a decision during an outage, unless they are known to need approval. */
+/** Allows actions without a decision during an outage, unless the cluster has recently denied them. */
 
-import { createHash } from "node:crypto";
+import { Backlog } from "./backlog.js";
+import { encoded } from "./cluster.js";
 import { isObject, type Decision, type Json } from "./decision.js";
+import { Denials } from "./denials.js";
 import { Unavailable } from "./errors.js";
-import { currentScope, userId } from "./scope.js";
+import { currentScope } from "./scope.js";
 
-const EXCLUDED_MAX = 65_536;
-/** The fields that identify a call, together with its user. Facts are left out, because they can change. */
-const CALL_FIELDS = ["tenant", "agent_id", "session", "name", "args", "source", "content"];
+const OBSERVATIONS = "/v1/observations";
 
 /** The fallback of a client and its copies. */
 export class FailOpen {
-  /** The digests of the most recent calls that only the cluster may allow. */
-  readonly #excluded = new Set<string>();
+  readonly #denials = new Denials();
+  readonly #backlog = new Backlog();
 
-  /** Returns the cluster's decision, or allows the request during an outage. */
-  async decide(request: Json, answer: Promise<Decision>): Promise<Decision> {
+  /** Returns the cluster's decision from `ask`, or allows the request during an outage. */
+  async decide(path: string, request: Json, ask: (path: string, request: Json) => Promise<Decision>) {
+    const send = async (body: Json, to = OBSERVATIONS) => {
+      const decision = await ask(to, body);
+      this.#denials.record(decision);
+      return decision;
+    };
+
     try {
-      const decision = await answer;
-      if (decision.verdict === "escalate") this.#exclude(request);
+      await this.#backlog.deliver(request, send);
+      const decision = await send(request, path);
+      await this.#backlog.drainOne(send);
       return decision;
     } catch (error) {
       if (!(error instanceof Unavailable)) throw error;
       // The model reads this error, and may repeat a resumed call as a new one.
-      if (currentScope().failClosed) this.#exclude(request);
-      if (!error.isOutage || this.#excluded.has(digest(request))) throw error;
+      if (currentScope().failClosed) this.#denials.add(request);
+      if (!error.isOutage || this.#denials.covers(request)) throw error;
+      encoded(request, String(request.request_id)); // If the backlog failed, the request has not been validated.
+      if (path === OBSERVATIONS) this.#backlog.add(request);
       return allow(request, error.why);
     }
   }
-
-  #exclude(request: Json): void {
-    this.#excluded.add(digest(request));
-    if (this.#excluded.size > EXCLUDED_MAX) this.#excluded.delete(this.#excluded.values().next().value as string);
-  }
-}
-
-function digest(request: Json): string {
-  const user = isObject(request.context) ? userId(request.context.user) : undefined;
-  const call = [user, ...CALL_FIELDS.map((field) => request[field])];
-  return createHash("sha256").update(JSON.stringify(call, sortKeys)).digest("hex");
-}
-
-function sortKeys(_: string, value: unknown): unknown {
-  return isObject(value) ? Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1))) : value;
 }
 
 function allow(request: Json, why: string): Decision {

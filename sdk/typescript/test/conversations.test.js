@@ -82,7 +82,8 @@ for (const create of [langchain, openai, openaiWithMcp, ai]) {
       await shop.run(() => restarted.resume({ approves }));
       await shop.run(() => restarted.say(said("A-17")));
       await shop.run(() => restarted.say(said("B-2")));
-      assert.deepEqual(shop.ran, ["B-2"]);
+      await shop.run(() => restarted.say(said("C-3")), { ...MIA, user: "bob", session: "t" });
+      assert.deepEqual(shop.ran, ["C-3"]);
     });
   }
 

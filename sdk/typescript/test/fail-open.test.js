@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { createServer } from "node:net";
 import { test } from "node:test";
 import { Denied, NeedsApproval, Nethical, NethicalError, Unavailable } from "../dist/index.js";
-import { counts, CUT, denies, DOWN, escalates, execute, fakeNode, problem, READY } from "./fake.js";
+import { allows, answers, counts, CUT, denies, DOWN, escalates, execute, fakeNode, problem, READY } from "./fake.js";
 
 const OPEN = { failOpen: true, deadlineMs: 500, key: "nth_x" };
 const NO_QUORUM = problem("no-quorum", "retry", 503);
@@ -73,4 +73,73 @@ test("an escalated call never fails open", async (t) => {
   await assert.rejects(guard.scope({ failClosed: true }, cancel), Unavailable);
   await assert.rejects(cancel(), Unavailable);
   assert.ok((await guard.authorize("cancel")).failedOpen);
+});
+
+function recover(t, node, ...script) {
+  node.script.splice(0, Infinity, ...script);
+  node.requests.length = 0;
+  node.health = READY;
+  const now = performance.now.bind(performance);
+  t.mock.method(performance, "now", () => now() + 6_000);
+}
+
+for (const [name, more, expected] of [
+  ["a block", {}, [false, true, true]],
+  ["an escalation", { verdict: "escalate" }, [false, true, true]],
+  ["a user's termination", { verdict: "terminate" }, [false, false, true]],
+  ["a user's hold", { reasons: [{ code: "hold", detail: "hold 3 applies" }] }, [false, false, true]],
+  ["an agent's hold", { reasons: [{ code: "hold", detail: "the agent is under a hold" }] }, [false, false, false]],
+  ["an agent's termination", { agent: { state: "terminated" } }, [false, false, false]],
+]) {
+  test(`${name} lasts through an outage`, async (t) => {
+    const node = await fakeNode(t, answers({ verdict: "block", allowed: false, ...more }));
+    const guard = node.guard(OPEN);
+    let amount = 0;
+    const runs = (user, tool) =>
+      guard.scope({ user, session: `${++amount}` }, () => guard.authorize(tool, { amount })).then(Boolean, () => false);
+    await runs("mia", "refund");
+    node.goDown();
+    assert.deepEqual([await runs("mia", "refund"), await runs("mia", "look"), await runs("bob", "refund")], expected);
+
+    recover(t, node, allows);
+    assert.ok(await runs("mia", "refund"));
+    node.goDown();
+    assert.deepEqual([await runs("mia", "refund"), await runs("bob", "refund")], [false, true]);
+  });
+}
+
+test("skipped observations precede the next decision", async (t) => {
+  const node = await fakeNode(t);
+  const guard = node.guard(OPEN);
+  node.goDown();
+  await guard.checkResult("web", "other", "idle");
+  for (const content of ["first", "second"]) await guard.checkResult("web", content, "s");
+
+  recover(t, node, allows, problem("unauthenticated", "refused", 401), allows);
+  const pay = () => guard.authorize("pay", {}, { session: "s" });
+  await assert.rejects(pay(), NethicalError);
+  await Promise.all([pay(), pay()]);
+  const sent = node.requests.map(({ content }) => content ?? "pay");
+  assert.deepEqual(sent.slice(0, 3), ["first", "second", "second"]);
+  assert.deepEqual(sent.slice(3).sort(), ["other", "pay", "pay"]);
+});
+
+test("a full backlog withholds only that user's content", async (t) => {
+  const node = await fakeNode(t);
+  const guard = node.guard(OPEN);
+  node.goDown();
+  const read = (user, session) => guard.scope({ user, session }, () => guard.checkResult("web", "x".repeat(600_000)));
+  await read("mia", "a");
+  await assert.rejects(read("mia", "b"), /backlog/);
+  await read("bob", "c");
+});
+
+test("a session that read denied content is stopped", async (t) => {
+  const node = await fakeNode(t);
+  const guard = node.guard(OPEN);
+  node.goDown();
+  await guard.checkResult("web", "attack", "s");
+  recover(t, node, allows, denies, allows);
+  await guard.authorize("pay", {}, { session: "other" });
+  await assert.rejects(guard.authorize("pay", {}, { session: "s" }), /new session/);
 });
