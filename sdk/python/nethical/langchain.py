@@ -92,6 +92,7 @@ class Governed(AgentMiddleware[Any, Any]):
 
     def _call_tool(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Any]) -> Any:
         client, name = self.client, request.tool_call["name"]
+        known = set(map(_snapshot, _conversation(request)))
         with ExitStack() as stack:
             with _pausing(request):
                 permit = stack.enter_context(Permit(client, name, request.tool_call["args"], {}))
@@ -102,11 +103,13 @@ class Governed(AgentMiddleware[Any, Any]):
                     client.check_error(name, error, args=permit.args)
                 raise
         if self.observe:
-            _replace(result, client.filter_result(name, _shown(result), args=permit.args, failed=_failed(result)))
+            shown = client.filter_result(name, _shown(result, known), args=permit.args, failed=_failed(result))
+            _replace(result, known, shown)
         return result
 
     async def _acall_tool(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Awaitable[Any]]) -> Any:
         client, name = self.client.aio, request.tool_call["name"]
+        known = set(map(_snapshot, _conversation(request)))
         async with AsyncExitStack() as stack:
             with _pausing(request):
                 permit = await stack.enter_async_context(Permit(self.client, name, request.tool_call["args"], {}))
@@ -117,7 +120,8 @@ class Governed(AgentMiddleware[Any, Any]):
                     await client.check_error(name, error, args=permit.args)
                 raise
         if self.observe:
-            _replace(result, await client.filter_result(name, _shown(result), args=permit.args, failed=_failed(result)))
+            shown = await client.filter_result(name, _shown(result, known), args=permit.args, failed=_failed(result))
+            _replace(result, known, shown)
         return result
 
     def wrap_model_call(self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], Any]) -> Any:
@@ -188,14 +192,22 @@ def _tool_scope(request: ToolCallRequest) -> Iterator[None]:
 
 def _is_only_call(request: ToolCallRequest) -> bool:
     """Return whether the state shows that the model requested no other tool along with this one."""
+    asking = (message for message in reversed(_conversation(request)) if _asks_for(message, request))
+    return next((len(message.tool_calls) == 1 for message in asking), False)
+
+
+def _conversation(request: ToolCallRequest) -> list[Any]:
+    """Return the list of messages that contains the tool call. A graph may keep it under any key."""
     state = request.state
     fields = state if isinstance(state, Mapping) else getattr(state, "__dict__", {"messages": state})
     for messages in fields.values():
-        for message in reversed(messages) if isinstance(messages, list) else ():
-            ids = [call["id"] for call in message.tool_calls] if isinstance(message, AIMessage) else []
-            if request.tool_call["id"] in ids:
-                return len(ids) == 1
-    return False
+        if isinstance(messages, list) and any(_asks_for(message, request) for message in reversed(messages)):
+            return messages
+    return []
+
+
+def _asks_for(message: Any, request: ToolCallRequest) -> bool:
+    return isinstance(message, AIMessage) and any(call["id"] == request.tool_call["id"] for call in message.tool_calls)
 
 
 @contextmanager
@@ -310,20 +322,33 @@ def _error_message(request: ToolCallRequest, error: NethicalError) -> ToolMessag
     return ToolMessage(str(error), tool_call_id=call["id"], name=call["name"], status="error")
 
 
-def _shown(result: Any) -> Any:
+def _snapshot(message: Any) -> str:
+    """Return a message's identity and current content, which a tool can change in place."""
+    if isinstance(message, BaseMessage):
+        return repr((message.id, message.type, getattr(message, "tool_call_id", None), message.content))
+    return repr(message)
+
+
+def _new_positions(result: Any, known: set[str]) -> list[tuple[list[Any], int]]:
+    """Locate the messages that a tool added or changed. A handoff also returns the conversation so far."""
+    groups = _message_lists(result)
+    return [(group, index) for group in groups for index, one in enumerate(group) if _snapshot(one) not in known]
+
+
+def _shown(result: Any, known: set[str]) -> Any:
     """Return the content that the model will read from a tool result: a message, a command, or a list of these."""
     if isinstance(result, ToolMessage):
         return result.content
-    messages = [message for group in _message_lists(result) for message in group]
+    messages = [group[index] for group, index in _new_positions(result, known)]
     return [message.content if isinstance(message, BaseMessage) else message for message in messages]
 
 
-def _replace(result: Any, shown: Any) -> None:
+def _replace(result: Any, known: set[str], shown: Any) -> None:
     """Write the allowed, possibly redacted content back to where `_shown` read it from."""
     if isinstance(result, ToolMessage):
         result.content = shown
         return
-    positions = [(group, index) for group in _message_lists(result) for index in range(len(group))]
+    positions = _new_positions(result, known)
     # A notice about redaction follows the last message, and is added to that message.
     if len(shown) > len(positions) > 0:
         *shown, last, notice = shown

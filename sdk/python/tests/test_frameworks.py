@@ -173,6 +173,26 @@ def test_langchain_redacts_the_messages_of_a_command() -> None:
     assert (first.content, second) == ("[SECRET]", {"content": f"[SECRET]\n\n{NOTICE}"})
 
 
+def test_langchain_reports_only_the_new_and_changed_messages_of_a_handoff() -> None:
+    from types import SimpleNamespace
+
+    from langchain_core.messages import AIMessage, HumanMessage, ToolMessage
+    from langgraph.types import Command
+
+    call = {"name": "run", "args": {}, "id": "c1"}
+    history = [HumanMessage("hi", id="1"), HumanMessage("old", id="2"), AIMessage("ok", id="3", tool_calls=[call])]
+    request = SimpleNamespace(tool_call=call, state={"messages": history}, runtime=None, override=lambda **_: None)
+
+    def hand_off(_: Any) -> Any:
+        history[1].content = SECRET
+        return Command(update={"messages": [*history, ToolMessage("hi", tool_call_id="c1")]})
+
+    with FakeNode(redacts_secrets) as node, node.guard().scope(session="s"):
+        messages = node.guard().langchain().wrap_tool_call(request, hand_off).update["messages"]
+    assert last_observed(node)["content"] == [SECRET, "hi"]
+    assert [message.content for message in messages] == ["hi", "[SECRET]", "ok", f"hi\n\n{NOTICE}"]
+
+
 def test_langchain_redacts_messages_in_every_form_of_result() -> None:
     from types import SimpleNamespace
 

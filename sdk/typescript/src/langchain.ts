@@ -61,6 +61,7 @@ export function langchainMiddleware<M>(
     try {
       const decision = await startOrInterrupt(guard, request, onPause);
       const { args } = decision;
+      const known = new Set(request.state?.messages.map(snapshot));
       let result: unknown;
       try {
         result = await nested(() => handler({ ...request, toolCall: { ...call, args } }));
@@ -74,7 +75,8 @@ export function langchainMiddleware<M>(
       }
       if (!observe) return result;
       const failed = isObject(result) && result.status === "error";
-      return replaced(result, await guard.filterResult(call.name, shown(result), undefined, { args, failed }));
+      const allowed = await guard.filterResult(call.name, shown(result, known), undefined, { args, failed });
+      return replaced(result, known, allowed);
     } catch (error) {
       if (!(error instanceof NethicalError) || error.endsRun) throw error;
       return new ToolMessage({
@@ -233,13 +235,13 @@ function configured(runtime: unknown, key: string): unknown {
 }
 
 /** Returns the content that the model will read from a tool result, which is a message or a command with messages. */
-function shown(result: unknown): unknown {
+function shown(result: unknown, known: Set<string>): unknown {
   if (!isObject(result)) return result;
-  return "content" in result ? result.content : messages(result).map((message) => message.content);
+  return "content" in result ? result.content : newMessages(result, known).map((message) => message.content);
 }
 
 /** Writes the allowed, possibly redacted content back to where `shown` read it from. */
-function replaced(result: unknown, allowed: unknown): unknown {
+function replaced(result: unknown, known: Set<string>, allowed: unknown): unknown {
   if (!isObject(result)) return allowed;
   const put = (message: Json, content: unknown): void => {
     message.content = content;
@@ -250,7 +252,7 @@ function replaced(result: unknown, allowed: unknown): unknown {
     put(result, allowed);
     return result;
   }
-  const all = messages(result);
+  const all = newMessages(result, known);
   const contents = allowed as unknown[];
   all.forEach((message, index) => put(message, contents[index]));
   // A notice about redaction follows the last message, and is added to that message.
@@ -258,6 +260,16 @@ function replaced(result: unknown, allowed: unknown): unknown {
   const notice = contents[all.length];
   if (last && isObject(notice)) put(last, announced(last.content, String(notice.text)));
   return result;
+}
+
+/** Returns a message's identity and current content, which a tool can change in place. */
+function snapshot({ id, type, tool_call_id, content }: Json): string {
+  return JSON.stringify([id, type, tool_call_id, content]);
+}
+
+/** Returns the messages that a tool added or changed. A handoff also returns the conversation so far. */
+function newMessages(command: Json, known: Set<string>): Json[] {
+  return messages(command).filter((message) => !known.has(snapshot(message)));
 }
 
 /** Returns the messages in a LangGraph command. A graph may keep them under any key that has a tool message. */

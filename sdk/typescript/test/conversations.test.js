@@ -188,3 +188,14 @@ for (const create of [langchain, openai]) {
     assert.deepEqual(sessions, ["thread", undefined]);
   });
 }
+
+conversation("langchain: only the new and changed messages of a handoff are reported", async (shop) => {
+  const { ToolMessage } = await import("langchain");
+  const { Command } = await import("@langchain/langgraph");
+  const agent = await langchain(shop.guard, (_, { state: { messages } }) => {
+    messages[0].content = "changed";
+    return new Command({ update: { messages: [...messages, new ToolMessage({ content: "b", tool_call_id: "c1" })] } });
+  });
+  await shop.run(() => agent.say([...said("a"), ...said("b")]));
+  assert.deepEqual(shop.requests.find(({ source }) => source === "refund").content, ["changed", "b"]);
+});
