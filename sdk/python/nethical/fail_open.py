@@ -39,7 +39,7 @@ class FailOpen:
             decision = send(request, path)
         except Unavailable as error:
             if scope.current().fail_closed:
-                # The model reads this error, and may repeat a resumed call as a new one.
+                # The model may repeat a resumed call as a new one.
                 self._denials.add(request)
             if not error.is_outage or self._denials.covers(request):
                 raise

@@ -19,7 +19,7 @@ from langgraph.types import interrupt
 
 from . import scope
 from .decision import Denied, NeedsApproval
-from .errors import NethicalError
+from .errors import NethicalError, Unavailable
 from .interface import Client
 from .langgraph_runs import step_of
 from .permit import Permit
@@ -184,10 +184,14 @@ def _tool_scope(request: ToolCallRequest) -> Iterator[None]:
     is_alone = step_of(config).has_own_task or _is_only_call(request)
     token = _has_siblings.set(_has_siblings.get() or not is_alone)
     try:
-        with _scope(config), scope.failing_closed(bool(config.get("configurable", {}).get(_RESUMING))):
+        with _scope(config), scope.failing_closed(_is_resumed(config)):
             yield
     finally:
         _has_siblings.reset(token)
+
+
+def _is_resumed(config: Mapping[str, Any]) -> bool:
+    return bool(config.get("configurable", {}).get(_RESUMING))
 
 
 def _is_only_call(request: ToolCallRequest) -> bool:
@@ -215,6 +219,10 @@ def _pausing(request: ToolCallRequest) -> Iterator[None]:
     """Interrupt the graph if the block's action is escalated. Resuming runs the node, and thus the block, again."""
     try:
         yield
+    except Unavailable as error:
+        # A tool result would be checkpointed, and the call could not be resumed again.
+        error.ends_run = _is_resumed(_config(request)) and not _has_siblings.get()
+        raise
     except NeedsApproval as escalation:
         decision, call = escalation.decision, request.tool_call
         if not ensure_config().get("configurable", {}).get(_CHECKPOINTER):

@@ -31,7 +31,7 @@ from agents.tool import get_function_tool_origin
 
 from . import scope
 from .decision import NeedsApproval
-from .errors import Misconfigured, NethicalError
+from .errors import Misconfigured, NethicalError, Unavailable
 from .interface import Client
 from .permit import Permit
 from .request import plain
@@ -59,6 +59,8 @@ _start_streamed_run = AgentRunner.run_streamed
 #: resumes, and it makes every call pause whose arguments are changed by validation.
 _Executor: Any = tool_execution._FunctionToolBatchExecutor
 _check_own_approval = _Executor._maybe_execute_tool_approval
+#: This step is wrapped because `as_tool` hides the error of a resumed sub-agent, and no guardrail runs after it.
+_execute_own_tool = _Executor._execute_single_tool_body
 
 
 def govern(client: Client, agent: Any, observe: bool, ungoverned: frozenset[str]) -> None:
@@ -75,6 +77,7 @@ def govern(client: Client, agent: Any, observe: bool, ungoverned: frozenset[str]
     after: ToolOutputGuardrail[Any] = ToolOutputGuardrail(lambda data: _after(client, data, observe), _NAME)
     run_loop.get_model = _model
     _Executor._maybe_execute_tool_approval = _check_approval
+    _Executor._execute_single_tool_body = _execute_tool
     AgentRunner.run = _run  # type: ignore[method-assign]
     AgentRunner.run_streamed = _run_streamed  # type: ignore[method-assign]
 
@@ -132,6 +135,8 @@ class _ActiveRun:
     client: Client | None = None
     #: If true, tool calls do not fail open, because they may be waiting for approval.
     may_be_resumed: bool = False
+    #: The error that ends a resumed run.
+    outage: Unavailable | None = None
 
     def client_or(self, client: Client) -> Client:
         self.client = self.client or client
@@ -238,6 +243,13 @@ async def _check_approval(executor: Any, **step: Any) -> Any:
     return result
 
 
+async def _execute_tool(executor: Any, **step: Any) -> Any:
+    result = await _execute_own_tool(executor, **step)
+    if outage := _active_run().outage:
+        raise outage
+    return result
+
+
 def _interruption(executor: Any, step: Mapping[str, Any], approval: str) -> FunctionToolResult:
     tool = step["func_tool"]
     item = ToolApprovalItem(
@@ -271,6 +283,12 @@ async def _before(client: Client, observe: bool, data: ToolInputGuardrailData) -
                 permit = await Permit(client, call.tool_name, args, {}).start()
     except NeedsApproval as error:
         return ToolGuardrailFunctionOutput.reject_content(str(error), {"approval": error.decision.approval})
+    except Unavailable as error:
+        # A rejection would complete the call, which could then not be resumed again.
+        if active.may_be_resumed:
+            error.ends_run = True
+            active.outage = error
+        return _rejection(error)
     except NethicalError as error:
         return _rejection(error)
     except ValueError as error:

@@ -18,6 +18,7 @@ from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.types import Command
 from scripted import Chat, custom_graph, openai_agent
 
+from nethical import Unavailable
 from nethical.openai_agents import pending_approvals
 
 THREAD = {"configurable": {"thread_id": "chat-1"}}
@@ -129,10 +130,16 @@ def test_langgraph_fails_open_except_for_a_resumed_call(shop: Shop, resume: Any)
 
     run({"messages": ["hi"]})
     shop.go_down()
-    run(resume, fail_open=True, deadline=0.1)
+    for fail_open in (False, True):
+        with pytest.raises(Unavailable):
+            run(resume, fail_open=fail_open, deadline=0.1)
     assert shop.refunds == 0
-    run({"messages": ["hi"]}, fail_open=True, deadline=0.1)
+    shop.script = [allows]
+    run(resume)
     assert shop.refunds == 1
+    shop.go_down()
+    run({"messages": ["hi"]}, fail_open=True, deadline=0.1)
+    assert shop.refunds == 2
 
 
 @pytest.mark.parametrize("kind", ["plain", "sub-agent"])
@@ -147,7 +154,11 @@ def test_openai_agents_fail_open_except_for_a_resumed_call(shop: Shop, kind: str
 
     saved = asyncio.run(run(None))
     shop.go_down()
-    asyncio.run(run(saved, fail_open=True, deadline=0.1))
+    with pytest.raises(Exception, match="no decision was received"):
+        asyncio.run(run(saved, fail_open=True, deadline=0.1))
     assert shop.refunds == 0
     asyncio.run(run(None, fail_open=True, deadline=0.1))
     assert shop.refunds == 1
+    shop.script = [allows]
+    asyncio.run(run(saved))
+    assert shop.refunds == 2

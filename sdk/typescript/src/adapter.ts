@@ -2,7 +2,7 @@
 
 import type { Nethical } from "./client.js";
 import { isObject, NeedsApproval, type Decision, type Json } from "./decision.js";
-import { Misconfigured, NethicalError } from "./errors.js";
+import { Misconfigured, NethicalError, Unavailable } from "./errors.js";
 import { plain } from "./request.js";
 import { currentScope, failingClosed, userId, type ActiveScope } from "./scope.js";
 import { member } from "./spend.js";
@@ -101,6 +101,12 @@ export function pauseFor({ decision: { approval, request, text } }: NeedsApprova
   };
 }
 
+/** Rethrows the error of a resumed call. An outage ends the run, because a tool result would complete the call. */
+export function keepResumable(error: unknown): never {
+  if (error instanceof Unavailable) error.endsRun = true;
+  throw error;
+}
+
 /** Unused outcomes, by run and call. Gates share them, because an agent can be governed again during a run. */
 const decided = new WeakMap<object, Map<string, Decision | NethicalError>>();
 
@@ -115,14 +121,14 @@ export class ToolGate {
     private readonly onPause: AdapterOptions["onPause"],
   ) {}
 
-  /** Returns true if the cluster escalates the call. Any other outcome is kept for `start`. */
-  async needsApproval(run: object, call: ToolCall): Promise<boolean> {
+  /** Returns true if the cluster escalates the call. An outcome that does not pause is kept for `start`. */
+  async needsApproval(run: object, call: ToolCall, { canPause = true } = {}): Promise<boolean> {
     requireSession(call.name);
     const outcome = await this.#decide(call).catch((error: unknown) => {
       if (error instanceof NethicalError && !error.endsRun) return error;
       throw error;
     });
-    if (outcome instanceof NeedsApproval) {
+    if (outcome instanceof NeedsApproval && canPause) {
       await this.onPause?.(pauseFor(outcome, call.id));
       return true;
     }
@@ -141,7 +147,8 @@ export class ToolGate {
   }
 
   #decide({ name, args, mayBeResumed }: ToolCall): Promise<Decision> {
-    return failingClosed(mayBeResumed, () => this.guard.start(name, args));
+    const decision = failingClosed(mayBeResumed, () => this.guard.start(name, args));
+    return mayBeResumed ? decision.catch(keepResumable) : decision;
   }
 }
 

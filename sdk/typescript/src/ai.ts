@@ -47,12 +47,16 @@ export function governTools<T extends Record<string, AiTool>>(
     }
 
     const needsApproval = async (input: object, options: CallOptions): Promise<boolean> => {
-      // The AI SDK drops a resumed call unless it still needs approval. The cluster decides it in `run`.
-      if (isResumed(options)) return true;
+      const call = { id: options.toolCallId, name, args: input ?? {}, mayBeResumed: isResumed(options) };
+      if (call.mayBeResumed) {
+        // An error ends the run only here. In `run`, it would become the call's result.
+        await gate.needsApproval(options.messages, call, { canPause: false });
+        // The AI SDK drops a resumed call unless it still needs approval.
+        return true;
+      }
       if (reportPrompts) await reportStep(guard, options.messages, tools);
       const own = tool.needsApproval;
       if (typeof own === "function" ? await own.call(tool, input, options) : own) return true;
-      const call = { id: options.toolCallId, name, args: input ?? {}, mayBeResumed: false };
       return gate.needsApproval(options.messages, call);
     };
 

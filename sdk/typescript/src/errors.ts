@@ -9,7 +9,7 @@ export class NethicalError extends Error {
   constructor(
     message: string,
     /** True if the agent's run cannot continue, because it is terminated or a person must fix a problem. */
-    readonly endsRun = false,
+    public endsRun = false,
   ) {
     super(message);
     this.name = new.target.name;

@@ -1,10 +1,10 @@
 /** Middleware for LangChain 1 that authorizes every tool call and model call before it runs. */
 
 import { afterLast, frameworkScope, frameworkStore, pauseFor, reportUserMessages, requireSession } from "./adapter.js";
-import type { AdapterOptions } from "./adapter.js";
+import { keepResumable, type AdapterOptions } from "./adapter.js";
 import type { Nethical } from "./client.js";
 import { Denied, isObject, NeedsApproval, type Decision, type Json } from "./decision.js";
-import { NethicalError } from "./errors.js";
+import { NethicalError, Unavailable } from "./errors.js";
 import { announced } from "./request.js";
 import { currentScope, failingClosed, inScope, nested, type ActiveScope } from "./scope.js";
 import { member, ModelCall, UNNAMED } from "./spend.js";
@@ -123,11 +123,12 @@ async function startOrInterrupt(
   onPause: AdapterOptions["onPause"],
 ): Promise<Decision> {
   requireSession(toolCall.name, "set configurable.thread_id");
+  // A call in the first step of a resumed run may be waiting for approval.
+  const isResumed = !!configured(runtime, "__pregel_resuming");
   try {
-    // A call in the first step of a resumed run may be waiting for approval.
-    const isResumed = !!configured(runtime, "__pregel_resuming");
     return await failingClosed(isResumed, () => guard.start(toolCall.name, toolCall.args));
   } catch (error) {
+    if (error instanceof Unavailable && isResumed && !currentScope().hasSiblings) keepResumable(error);
     const interrupt = member(runtime, "interrupt");
     const canPause = typeof interrupt === "function" && !!configured(runtime, "__pregel_checkpointer");
     if (!(error instanceof NeedsApproval) || !canPause) throw error;

@@ -46,6 +46,19 @@ for (const create of [langchain, openai, openaiWithMcp, ai]) {
       assert.equal(shop.calls()[0].context.sub_agent, create === ai ? undefined : "clerk");
     });
 
+    conversation(`${name}: a call that is resumed during an outage can be resumed again`, async (shop) => {
+      shop.verdict = escalates;
+      const agent = await create(shop.guard, shop.refund, { onPause() {} });
+      const { saved } = await shop.run(() => agent.say(said("A-17")));
+      const resume = async (guard) => (await create(guard, shop.refund, { isStreamed, saved })).resume({});
+
+      shop.node.goDown();
+      await assert.rejects(shop.run(() => resume(shop.node.guard({ failOpen: true, deadlineMs: 100 }))));
+      shop.node.script[0] = allows;
+      await shop.run(() => resume(shop.guard));
+      assert.deepEqual(shop.ran, ["A-17"]);
+    });
+
     conversation(`${name}: an escalation pauses, and the cluster decides the resumed call`, async (shop) => {
       for (const verdict of [allows, denies, escalates]) {
         for (const approves of [false, true]) {
@@ -79,7 +92,7 @@ for (const create of [langchain, openai, openaiWithMcp, ai]) {
 
       shop.node.goDown();
       const restarted = await create(shop.node.guard({ failOpen: true, deadlineMs: 100 }), shop.refund, { saved });
-      await shop.run(() => restarted.resume({ approves }));
+      await assert.rejects(shop.run(() => restarted.resume({ approves })), /no decision was received/);
       await shop.run(() => restarted.say(said("A-17")));
       await shop.run(() => restarted.say(said("B-2")));
       await shop.run(() => restarted.say(said("C-3")), { ...MIA, user: "bob", session: "t" });
