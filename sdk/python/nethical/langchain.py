@@ -24,7 +24,7 @@ from .interface import Client
 from .langgraph_runs import step_of
 from .permit import Permit
 from .providers import is_wrapped, wrap
-from .request import announced
+from .request import Options, announced
 from .spend import UNNAMED, ModelCall
 from .usage import Usage
 
@@ -41,6 +41,11 @@ _MODEL_PARAMETERS = ("model_kwargs", "extra_body", "kwargs")
 _CHECKPOINTER = "__pregel_checkpointer"
 #: The key under which LangGraph marks the first step of a resumed run, whose calls may be waiting for approval.
 _RESUMING = "__pregel_resuming"
+#: Replaces the cluster's advice to submit the action again.
+_MISMATCH = (
+    "Denied: the approval has been used, has expired, or no longer matches the call. "
+    "The call may already have run, so check that before you repeat it."
+)
 
 #: True if resuming the current tool call, or one that encloses it, would also repeat other tool calls.
 _has_siblings: ContextVar[bool] = ContextVar("nethical_has_siblings", default=False)
@@ -93,9 +98,11 @@ class Governed(AgentMiddleware[Any, Any]):
     def _call_tool(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Any]) -> Any:
         client, name = self.client, request.tool_call["name"]
         known = set(map(_snapshot, _conversation(request)))
+        saver, checkpoint = _resumed_from(request)
+        options = _expected_approval(request, saver.get_tuple(checkpoint)) if saver else {}
         with ExitStack() as stack:
             with _pausing(request):
-                permit = stack.enter_context(Permit(client, name, request.tool_call["args"], {}))
+                permit = stack.enter_context(Permit(client, name, request.tool_call["args"], options))
             try:
                 result = handler(_allowed(request, permit))
             except Exception as error:
@@ -110,9 +117,11 @@ class Governed(AgentMiddleware[Any, Any]):
     async def _acall_tool(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Awaitable[Any]]) -> Any:
         client, name = self.client.aio, request.tool_call["name"]
         known = set(map(_snapshot, _conversation(request)))
+        saver, checkpoint = _resumed_from(request)
+        options = _expected_approval(request, await saver.aget_tuple(checkpoint)) if saver else {}
         async with AsyncExitStack() as stack:
             with _pausing(request):
-                permit = await stack.enter_async_context(Permit(self.client, name, request.tool_call["args"], {}))
+                permit = await stack.enter_async_context(Permit(self.client, name, request.tool_call["args"], options))
             try:
                 result = await handler(_allowed(request, permit))
             except Exception as error:
@@ -233,6 +242,37 @@ def _pausing(request: ToolCallRequest) -> Iterator[None]:
         # `interrupt` returns once for each earlier resume value. These are ignored: only the cluster can approve.
         while True:
             interrupt({"approval": decision.approval, "tool": call["name"], "args": call["args"]})
+    except Denied as denial:
+        reasons = denial.decision.answer.get("reasons") or ()
+        if not denial.ends_run and any(reason.get("code") == "approval-mismatch" for reason in reasons):
+            raise Denied(replace(denial.decision, text=_MISMATCH)) from None
+        raise
+
+
+def _resumed_from(request: ToolCallRequest) -> tuple[Any, RunnableConfig]:
+    """Return the checkpointer, if the call is resumed, and the address of the call's checkpoint."""
+    config = _config(request)
+    if not _is_resumed(config):
+        return None, {}
+    task = config["configurable"]
+    namespace = task["checkpoint_ns"].rpartition("|")[0]
+    address = {"checkpoint_ns": namespace, "checkpoint_id": task["checkpoint_map"].get(namespace)}
+    return task.get(_CHECKPOINTER), {"configurable": {**task, **address}}
+
+
+def _expected_approval(request: ToolCallRequest, checkpoint: Any) -> Options:
+    """Name the approval for which the call paused, so that a duplicate resume does not open another one."""
+    pauses = {
+        task: pause.value
+        for task, channel, written in getattr(checkpoint, "pending_writes", None) or ()
+        if channel == "__interrupt__"
+        for pause in (written if isinstance(written, (list, tuple)) else [written])
+        if isinstance(pause.value, dict) and pause.value.get("tool") == request.tool_call["name"]
+    }
+    approval = pauses.pop(_config(request)["configurable"].get("__pregel_task_id"), {}).get("approval")
+    # Identical parallel calls share an approval. Those that do not get to use it need a new one.
+    is_shared = any(pause.get("approval") == approval for pause in pauses.values())
+    return {"approval": approval} if isinstance(approval, str) and not is_shared else {}
 
 
 def _model_call(client: Client, request: ModelRequest[Any]) -> ModelCall:

@@ -45,6 +45,8 @@ class Options(TypedDict, total=False):
     region: str
     #: Allows the action to use the capacity that limits set aside for critical actions.
     critical: bool
+    #: The id of the expected approval. If it does not apply, an escalated action is blocked and no approval opens.
+    approval: str
     #: A UUIDv7 or ULID that serves as an idempotency key: a retry with the same id returns the original decision.
     request_id: str
 

@@ -125,10 +125,18 @@ async function startOrInterrupt(
   requireSession(toolCall.name, "set configurable.thread_id");
   // A call in the first step of a resumed run may be waiting for approval.
   const isResumed = !!configured(runtime, "__pregel_resuming");
+  const approval = isResumed ? await expectedApproval({ toolCall, runtime }) : undefined;
   try {
-    return await failingClosed(isResumed, () => guard.start(toolCall.name, toolCall.args));
+    return await failingClosed(isResumed, () => guard.start(toolCall.name, toolCall.args, { approval }));
   } catch (error) {
     if (error instanceof Unavailable && isResumed && !currentScope().hasSiblings) keepResumable(error);
+    if (error instanceof Denied && !error.endsRun && isMismatch(error.decision)) {
+      // The cluster's own text advises submitting the action again.
+      const text =
+        "Denied: the approval has been used, has expired, or no longer matches the call. " +
+        "The call may already have run, so check that before you repeat it.";
+      throw new Denied({ ...error.decision, text });
+    }
     const interrupt = member(runtime, "interrupt");
     const canPause = typeof interrupt === "function" && !!configured(runtime, "__pregel_checkpointer");
     if (!(error instanceof NeedsApproval) || !canPause) throw error;
@@ -141,6 +149,32 @@ async function startOrInterrupt(
     // `interrupt` returns once for each earlier resume value, and then throws. Those values are not permission.
     for (;;) interrupt(pause);
   }
+}
+
+interface Checkpointer {
+  getTuple(config: Json): Promise<{ pendingWrites?: [task: string, channel: string, value: unknown][] } | undefined>;
+}
+
+/** Returns the approval for which a call paused, so that a duplicate resume does not open another one. */
+async function expectedApproval({ toolCall, runtime }: Request): Promise<string | undefined> {
+  const namespace = String(configured(runtime, "checkpoint_ns")).split("|").slice(0, -1).join("|");
+  const configurable = {
+    thread_id: configured(runtime, "thread_id"),
+    checkpoint_ns: namespace,
+    checkpoint_id: member(configured(runtime, "checkpoint_map"), namespace),
+  };
+  const checkpointer = configured(runtime, "__pregel_checkpointer") as Checkpointer | undefined;
+  const writes = (await checkpointer?.getTuple({ configurable }))?.pendingWrites ?? [];
+  const interrupts = writes.flatMap(([, channel, value]) => (channel === "__interrupt__" ? value : []));
+  const pauses = interrupts.map((one) => member(one, "value")).filter(isObject);
+  const approval = pauses.find(({ callId, tool }) => callId === toolCall.id && tool === toolCall.name)?.approval;
+  // Identical parallel calls share an approval. Those that do not get to use it need a new one.
+  const isShared = pauses.filter((pause) => pause.approval === approval).length > 1;
+  return typeof approval === "string" && !isShared ? approval : undefined;
+}
+
+function isMismatch({ answer }: Decision): boolean {
+  return [answer.reasons].flat().some((reason) => member(reason, "code") === "approval-mismatch");
 }
 
 /** See `ActiveScope.hasSiblings`. An agent with `version: "v1"` runs all calls of a message in one task. */

@@ -33,6 +33,8 @@ export interface Options {
   region?: string | undefined;
   /** Allows the action to use the capacity that limits set aside for critical actions. */
   critical?: boolean | undefined;
+  /** The id of the expected approval. If it does not apply, an escalated action is blocked and no approval opens. */
+  approval?: string | undefined;
   /** A UUIDv7 or ULID that serves as an idempotency key: a retry with the same id returns the original decision. */
   requestId?: string | undefined;
 }
@@ -48,6 +50,7 @@ const MEMBERS: { [Name in keyof Required<Options>]: string } = {
   cohort: "cohort",
   region: "region",
   critical: "critical",
+  approval: "approval",
   requestId: "request_id",
 };
 

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ai, langchain, openai } from "./agents.js";
-import { allows, denies, escalates, fakeNode } from "./fake.js";
+import { allows, answers, denies, escalates, fakeNode } from "./fake.js";
 
 const skip = !process.env.NETHICAL_TEST_FRAMEWORKS && "needs the agent frameworks: run `sdk/test frameworks`";
 const said = (content) => [{ role: "user", content }];
@@ -74,7 +74,8 @@ for (const create of [langchain, openai, openaiWithMcp, ai]) {
           const restarted = await create(shop.guard, shop.refund, { ...options, saved });
           const result = await shop.run(() => restarted.resume({ approves }));
           assert.deepEqual(shop.ran, verdict === allows ? ["A-17"] : []);
-          assert.deepEqual(shop.calls(), Array(2).fill(shop.calls()[0]));
+          const [first] = shop.calls();
+          assert.deepEqual(shop.calls(), [first, create === langchain ? { ...first, approval: "4.1.6" } : first]);
           if (verdict === denies) assert.match(JSON.stringify(result.history), /no-refunds/);
           const canPauseAgain = create === langchain || (create !== ai && !approves);
           assert.equal(result.isPaused, verdict === escalates && canPauseAgain);
@@ -212,3 +213,15 @@ conversation("langchain: only the new and changed messages of a handoff are repo
   await shop.run(() => agent.say([...said("a"), ...said("b")]));
   assert.deepEqual(shop.requests.find(({ source }) => source === "refund").content, ["changed", "b"]);
 });
+
+for (const [orders, expected] of [["a", "4.1.6"], ["a,a", undefined]]) {
+  conversation(`langchain, orders ${orders}: a resumed call names its approval unless it is shared`, async (shop) => {
+    shop.verdict = escalates;
+    const agent = await langchain(shop.guard, shop.refund, { onPause() {} });
+    await shop.run(() => agent.say(said(orders)));
+    shop.verdict = answers({ verdict: "block", allowed: false, reasons: [{ code: "approval-mismatch" }] });
+    const { history } = await shop.run(() => agent.resume({}));
+    assert.equal(shop.calls().at(-1).approval, expected);
+    assert.match(history.at(-2).content, /may already have run/);
+  });
+}
