@@ -612,6 +612,8 @@ pub struct EvaluationV1 {
     /// Whether the action is blocked or escalated only by rules that read no danger or detector. It
     /// is then not a violation, even if an approver denies it.
     pub by_business_rule: bool,
+    /// Whether the verdict is `restrict` with no obligations other than how to store the audit record.
+    pub only_logs: bool,
     /// The result including the rules in observe mode, if its verdict is stricter.
     pub observed: Option<Box<ObservedRulesV1>>,
     /// Detector findings, sorted by detector number, followed by the dangers, most severe first.

@@ -187,7 +187,11 @@ fn an_observed_tenant_is_stopped_only_by_holds() {
         let observed = &decision["observed"];
         assert!(observed["verdict"] == verdict && observed.to_string().contains(reason), "{decision}");
     }
-    assert!(shop.decide(&get_order("ben", "ben"))["observed"].is_null());
+    let mut prompt = result("ben", "prompt", "Hello");
+    prompt["args"]["from"] = json!("user");
+    for harmless in [get_order("ben", "ben"), prompt] {
+        assert!(shop.decide(&harmless)["observed"].is_null());
+    }
     assert_eq!(shop.run("approval list")["approvals"], json!([]));
     let page = shop.0.get(1, "/v1/audit/entries?tenant=shop&observed=true").expect("a page");
     assert_eq!(page["entries"].as_array().map(Vec::len), Some(3), "{page}");

@@ -191,7 +191,7 @@ impl Ledger {
         if decide.is_observed {
             let not_placed = new_hold.take().map(|new| new.reason);
             results.retain(|(_, reason)| {
-                Some(*reason) != not_placed && is_always_enforced(*reason, review, cannot_reserve)
+                Some(*reason) != not_placed && is_always_enforced(*reason, decide, review, cannot_reserve)
             });
         }
         let verdict = most_severe_verdict(&results);
@@ -333,14 +333,16 @@ fn strictest_result(decide: &DecideV1, results: &[CheckResult]) -> Option<(Verdi
 }
 
 /// Returns `true` if a check applies even to a tenant in observe mode. These are the kill switch, an
-/// earlier approval that is pending or denied, and a reservation that cannot be stored.
-fn is_always_enforced(reason: ReasonV1, review: Review, cannot_reserve: bool) -> bool {
+/// earlier approval that is pending or denied, a rule that only logs, and a reservation that cannot
+/// be stored.
+fn is_always_enforced(reason: ReasonV1, decide: &DecideV1, review: Review, cannot_reserve: bool) -> bool {
     match reason {
         ReasonV1::AgentState(_)
         | ReasonV1::AgentHold
         | ReasonV1::Hold(_)
         | ReasonV1::AutomaticHold(_)
         | ReasonV1::OffenderHold => true,
+        ReasonV1::Policy(_) if decide.evaluation.only_logs => true,
         ReasonV1::Policy(_) => matches!(review, Review::Pending(_) | Review::Denied(_) | Review::Mismatch(_)),
         ReasonV1::ReservationsFull => cannot_reserve,
         _ => false,

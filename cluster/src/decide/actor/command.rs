@@ -149,6 +149,8 @@ impl Builder {
         let session = SessionView { session: shown, destinations, marker, questions, sources: &mut self.sources };
         let mut evaluated = evaluate_in_session(&wanted, &bundles.cluster, action, facts, &bands, Some(session), scan);
         bundles.tighten(&mut evaluated, action, facts, |own| seen.bands_for(own));
+        evaluated.evaluation.only_logs =
+            evaluated.evaluation.verdict.0 == Verdict::Restrict && redact::only_concern_storage(&evaluated.obligations);
         seen.tainted_by = evaluated.tainted_by;
         leader_state.memo_counters.count(evaluated.remembered);
         let lifted = VerdictOrAllow(evaluated.lifted);

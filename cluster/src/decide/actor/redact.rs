@@ -77,6 +77,11 @@ impl Retention {
     }
 }
 
+/// Returns `true` if there are obligations, and [`Retention::of`] fulfils all of them.
+pub fn only_concern_storage(obligations: &[Arc<str>]) -> bool {
+    !obligations.is_empty() && obligations.iter().all(|id| matches!(&**id, "log-full" | "redact-logs"))
+}
+
 /// Returns a copy of an observation in which every argument is replaced with `[OMITTED]`, except
 /// for `from` and the content's URL or path.
 pub fn without_content(action: &Action) -> Action {
