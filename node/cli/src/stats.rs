@@ -162,7 +162,7 @@ async fn count(args: StatsArgs, format: Format) -> anyhow::Result<()> {
     }
 
     let view = endpoint.call(GetStats { query }).await?;
-    format.print(&view, || print(&view))?;
+    format.print(&view, || print(&view, observed))?;
     output::warn_of_lost(&view.lost_records);
     warn_of_unpriced(&view);
     if observed {
@@ -218,24 +218,26 @@ fn labels(row: &StatsRow) -> Vec<(&'static str, String)> {
     all.into_iter().filter_map(|(heading, value)| Some((heading, output::sanitize(value.as_ref()?)))).collect()
 }
 
-fn print(view: &StatsView) -> anyhow::Result<()> {
+fn print(view: &StatsView, observed: bool) -> anyhow::Result<()> {
     let is_shown = |unit: &&String| !price::UNITS.contains(&unit.as_str()) || *unit == price::TOKENS;
     let units: BTreeSet<&String> = view.total.spend.keys().filter(is_shown).collect();
     let numbers = |counts: &StatsCounts| {
-        let StatsCounts { decisions, blocked, approvals, approved, .. } = counts;
+        let StatsCounts { decisions, blocked, approvals, approved, escalated, allowed, .. } = counts;
+        let columns =
+            if observed { [decisions, blocked, escalated, allowed] } else { [decisions, blocked, approvals, approved] };
         let spent = units.iter().map(|unit| money::format_signed(unit, counts.spend.get(*unit).copied().unwrap_or(0)));
-        [decisions, blocked, approvals, approved].map(ToString::to_string).into_iter().chain(spent).collect::<Vec<_>>()
+        columns.map(ToString::to_string).into_iter().chain(spent).collect::<Vec<_>>()
     };
     let named: Vec<&str> =
         view.rows.first().map_or_else(|| vec![""], |row| labels(row).into_iter().map(|(heading, _)| heading).collect());
     let of_units: Vec<String> =
         units.iter().map(|unit| output::sanitize(money::written(unit, 0).1).to_uppercase()).collect();
-    let header = [
-        &named[..],
-        &["DECISIONS", "BLOCKED", "APPROVALS", "APPROVED"],
-        &of_units.iter().map(String::as_str).collect::<Vec<_>>(),
-    ]
-    .concat();
+    let columns = if observed {
+        ["DECISIONS", "WOULD BLOCK", "WOULD ESCALATE", "WOULD RESTRICT"]
+    } else {
+        ["DECISIONS", "BLOCKED", "APPROVALS", "APPROVED"]
+    };
+    let header = [&named[..], &columns, &of_units.iter().map(String::as_str).collect::<Vec<_>>()].concat();
     let rows = view
         .rows
         .iter()
