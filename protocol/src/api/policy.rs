@@ -250,6 +250,8 @@ pub struct PolicyRule {
     pub layer: RuleLayer,
     /// True for a rule of the base that the user's layer disables.
     pub disabled: bool,
+    /// True for a rule with `@mode("observe")`, whose verdict is not enforced.
+    pub observed: bool,
 }
 
 word_enum! {

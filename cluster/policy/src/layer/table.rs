@@ -29,6 +29,7 @@ pub fn rule_table(bundle: &str) -> Vec<PolicyRule> {
         reason: reason.to_owned(),
         layer: RuleLayer::BuiltIn,
         disabled: false,
+        observed: false,
     }));
     table
 }
@@ -41,6 +42,7 @@ fn row(rule: &RuleSource<'_>, layer: RuleLayer) -> PolicyRule {
         reason: annotation(rule.text, "reason").unwrap_or_default(),
         layer,
         disabled: false,
+        observed: annotation(rule.text, "mode").is_some_and(|mode| mode == "observe"),
     }
 }
 

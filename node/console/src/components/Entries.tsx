@@ -83,8 +83,6 @@ export function SessionLink({ tenant, agent, session }: Named & { session: strin
 /** An audit record as a table row. Decisions in the live feed have the same shape. */
 export type EntryRow = Omit<Schemas["LiveDecision"], "verdict"> & {
   verdict: string;
-  /** The stricter verdict that observe mode did not enforce. */
-  observed?: string | null;
   user?: Action["user"];
   session?: string;
   /** The tokens and money that the record charges or reserves, as text. */

@@ -76,6 +76,8 @@ struct LiveDecision {
     /// The summary of the action, with sensitive values masked.
     summary: Option<ActionSummary>,
     verdict: Verdict,
+    /// The stricter verdict that observe mode did not enforce.
+    observed: Option<Verdict>,
     /// The first reason for the decision. It is omitted if the verdict is `allow`.
     reason: Option<String>,
 }
@@ -89,13 +91,14 @@ impl LiveDecision {
         let decision = decision?;
         let kind = body.as_ref().and_then(|body| body["kind"].as_str()).map(str::to_owned);
         let verdict = decision.verdict;
+        let observed = decision.observed.map(|observed| observed.verdict);
         let summary = details.summary;
         let reason = decision.reasons.into_iter().next().filter(|_| verdict != Verdict::Allow).map(|it| it.detail);
         let at = details.at;
         let tenant = details.tenant;
         let agent = details.agent;
         let name = details.name;
-        Some(Self { id, at, tenant, agent, kind, name, summary, verdict, reason })
+        Some(Self { id, at, tenant, agent, kind, name, summary, verdict, observed, reason })
     }
 }
 

@@ -68,7 +68,13 @@ function Rules({ rules }: { rules: Schemas["PolicyRule"][] }) {
             </Link>
           ),
         },
-        { title: "Verdict", kind: "tight", cell: (rule) => <Badge>{rule.disabled ? "disabled" : rule.verdict}</Badge> },
+        {
+          title: "Verdict",
+          kind: "tight",
+          cell: ({ disabled, observed, verdict }) => (
+            <Badge>{disabled ? "disabled" : observed ? `would ${verdict}` : verdict}</Badge>
+          ),
+        },
         { title: "Source", kind: "tight", cell: ({ layer }) => LAYERS[layer] },
         { title: "Description", kind: "wide", cell: ({ reason }) => <Text>{reason}</Text> },
       ]}
