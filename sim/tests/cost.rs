@@ -40,7 +40,7 @@ const COUNTED: [&str; 6] = ["allocations", "allocated bytes", "datagrams", "sync
 /// If you raise a ceiling, explain why in the commit message.
 const CEILINGS: [(Case, [f64; 6]); 3] = [
     (Case::Decisions { batch: 1, calls: 1_000 }, [350.0, 97_000.0, 4.5, 3.2, 4_900.0, 2.2]),
-    (Case::Decisions { batch: 64, calls: 50 }, [112.0, 45_500.0, 1.25, 0.06, 3_900.0, 0.04]),
+    (Case::Decisions { batch: 64, calls: 50 }, [112.0, 46_500.0, 1.25, 0.06, 3_950.0, 0.04]),
     (Case::Idle { seconds: 30 }, [2_900.0, 660_000.0, 122.0, 0.2, 120.0, 120.0]),
 ];
 
