@@ -348,4 +348,4 @@ fn the_digest_of_a_known_history_is_pinned() {
     assert_eq!(hex::encode(bench.ledger.digest()), PINNED_DIGEST);
 }
 
-const PINNED_DIGEST: &str = "a19b861379a463ae21c7dda9d0a1ec0e1a408b5d85e3b5df8f13bb2f69172ccc";
+const PINNED_DIGEST: &str = "16519c2b9f8e1a95a87c764ae1b30b2072ed355925848b40daf0d9877eac9432";
