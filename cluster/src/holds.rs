@@ -84,6 +84,7 @@ fn checked(caller: &Caller, spec: HoldSpec) -> Result<HoldSpec, Problem> {
 
 async fn place(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result<HoldView, Problem> {
     let spec = checked(&caller, spec)?;
+    offenders::check_named(&holds, &spec.scope)?;
     if spec.allow_unmatched {
         // Search afterwards, so that the search does not delay the hold.
         let placed = commit_hold(&holds, caller, spec).await?;

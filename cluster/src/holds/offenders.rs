@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use nethical_protocol::action::Action;
 use nethical_protocol::control::{ControlAck, HoldScope};
-use nethical_protocol::error::Problem;
+use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 
 use crate::control::change::submit_change_as;
@@ -33,6 +33,19 @@ pub fn scope_of(tenant: &Tenant, offender: &OffenderV1, action: Option<&Action>)
     } else {
         HoldScope::Session { tenant, session: name("session", action.map(|action| &action.session)) }
     }
+}
+
+/// Returns `invalid-change` if a new hold names a pseudonym, which would match no action.
+pub fn check_named(holds: &Holds, scope: &HoldScope) -> Result<(), Problem> {
+    let view = holds.rules.view();
+    let tenant = scope.tenant().and_then(|name| view.tenant(name));
+    if let Some((tenant, (what, name))) = tenant.zip(scope.target())
+        && pseudonym::decode(tenant, name).is_some()
+    {
+        let detail = format!("a hold cannot be placed on a pseudonym; use the {what}'s own id");
+        return Err(Problem::new(Code::InvalidChange, detail));
+    }
+    Ok(())
 }
 
 /// Lifts the automatic holds on a scope. Returns `None` if it is known to have none.

@@ -166,6 +166,20 @@ fn an_attacker_is_quarantined_alone_and_can_be_released() {
     shop.run("hold lift --tenant shop --user eve --approver max");
     assert_eq!(search("eve")["allowed"], true);
     assert_eq!(shop.run("hold list")["holds"], json!([]));
+
+    // An erased user's pseudonym serves only to find records and to lift the hold.
+    for _ in 0..2 {
+        shop.decide(&call("zed", "Bash", json!({ "command": "rm -rf /" })));
+    }
+    shop.run("audit erase --tenant shop --person zed --yes");
+    let pseudonym = shop.run("hold list")["holds"][0]["user"].as_str().expect("a user").to_owned();
+    assert_eq!(shop.decide(&call(&pseudonym, "search", json!({})))["code"], "malformed-request");
+    let hold = json!({ "scope": "user", "tenant": "shop", "user": pseudonym, "allow_unmatched": true });
+    assert_eq!(shop.post(&shop.0.token(), "/v1/holds", &hold)["code"], "invalid-change");
+    let page = shop.0.get(1, &format!("/v1/audit/entries?tenant=shop&user={pseudonym}")).expect("a page");
+    assert_eq!(page["entries"].as_array().map(Vec::len), Some(2), "{page}");
+    shop.run(&format!("hold lift --tenant shop --user {pseudonym}"));
+    assert_eq!(search("zed")["allowed"], true);
 }
 
 #[test]

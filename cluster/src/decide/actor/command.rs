@@ -118,6 +118,13 @@ impl Builder {
         scan: Option<&ExternalScan>,
     ) -> Result<Evaluated<'a>, Problem> {
         let person = person_in(action)?;
+        if person
+            .as_ref()
+            .is_some_and(|person| *person == action.user && super::pseudonym::decode(tenant, person).is_some())
+        {
+            // Erasing the user by name would not cover the record.
+            return Err(Problem::new(Code::MalformedRequest, "context.user is a pseudonym; send the user's own id"));
+        }
         classifier_score(&action.context_json)?;
         let actor = *self.agent.get_or_insert_with(|| actor_keys(tenant, &action.agent));
         let view = leader_state.context().rules.view();
