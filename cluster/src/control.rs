@@ -14,8 +14,8 @@ use nethical_protocol::ids::NodeId;
 
 use crate::control::leader_memory::PartitionProgress;
 use crate::control::messages::{
-    ChangeRequestV1, ChangeResponseV1, FetchRulesRequestV1, FetchRulesResponseV1, KIND_NUDGE, UndoRequestV1,
-    UndoResponseV1,
+    AwaitingRequestV1, AwaitingResponseV1, ChangeRequestV1, ChangeResponseV1, FetchRulesRequestV1,
+    FetchRulesResponseV1, KIND_NUDGE, UndoRequestV1, UndoResponseV1,
 };
 use crate::control::rate_limits::RateLimits;
 use crate::replicas::LocalReplicas;
@@ -94,6 +94,7 @@ rpcs! {
     49: FetchRulesRequestV1 => FetchRulesResponseV1;
     51: ChangeRequestV1 => ChangeResponseV1;
     190: UndoRequestV1 => UndoResponseV1;
+    238: AwaitingRequestV1 => AwaitingResponseV1;
 }
 
 fn handle_nudge(client: &Arc<ControlClient>, _: NodeId, _: &[u8]) -> PendingResponse {

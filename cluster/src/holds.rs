@@ -19,8 +19,8 @@ use crate::control::backed_up::{AwaitBackupRequestV1, backed_up};
 use crate::control::change::{await_revision, commit};
 use crate::control::messages::ChangeRulesV1;
 use crate::holds::messages::{
-    AwaitingRequestV1, AwaitingResponseV1, HasActedRequestV1, HasActedResponseV1, HeldAgentsRequestV1,
-    HeldAgentsResponseV1, HoldAgentRequestV1, HoldAgentResponseV1, OffenderHoldRequestV1, OffenderHoldResponseV1,
+    HasActedRequestV1, HasActedResponseV1, HeldAgentsRequestV1, HeldAgentsResponseV1, HoldAgentRequestV1,
+    HoldAgentResponseV1, OffenderHoldRequestV1, OffenderHoldResponseV1,
 };
 use crate::replicas::LocalReplicas;
 use crate::replicas::leaders::call_owner;
@@ -201,7 +201,6 @@ rpcs! {
         HoldScope::Agent { tenant, agent } => Agent { tenant, agent },
         _ => Global,
     };
-    238: AwaitingRequestV1 => AwaitingResponseV1;
     240: OffenderHoldRequestV1 => OffenderHoldResponseV1;
     101: HasActedRequestV1 => HasActedResponseV1;
     102: HeldAgentsRequestV1 => HeldAgentsResponseV1, carries |request|

@@ -21,15 +21,17 @@ use nethical_protocol::control::caller::{Caller, forbidden};
 use nethical_protocol::control::{AckState, ControlAck, EraseSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, NodeId};
-use nethical_protocol::limits::ENTRY_BYTES_MAX;
+use nethical_protocol::limits::{ENTRY_BYTES_MAX, HOLDS_PAGE_MAX};
 use nethical_protocol::probe;
 use nethical_protocol::settings::retention::{LegalHoldSpec, LegalScope};
 use nethical_protocol::topology::Topology;
 
 use crate::control::ControlClient;
-use crate::control::messages::{ChangeRequestV1, ChangeResponseV1, ChangeRulesV1, KIND_NUDGE};
+use crate::control::messages::{
+    AwaitingRequestV1, AwaitingResponseV1, AwaitingV1, ChangeRequestV1, ChangeResponseV1, ChangeRulesV1, KIND_NUDGE,
+};
 use crate::replicas::ControlReplica;
-use crate::replicas::leaders::{CALL_TIMEOUT, confirmed_leader, control_leader, update_control_hint};
+use crate::replicas::leaders::{CALL_TIMEOUT, confirmed_leader, control_leader, read_leader, update_control_hint};
 use crate::rules::compiled::Owner;
 use crate::rules::ended::TenantDeletedV1;
 use crate::rules::homes;
@@ -44,6 +46,8 @@ use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 /// Maximum time to wait for all partitions to apply a change before reporting the change as
 /// pending.
 const ACK_TIMEOUT: Duration = Duration::from_secs(3);
+/// How often a pending change is checked if this node receives no progress reports.
+const ACK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Maximum encoded size of a change in bytes. The rest of the Raft entry is reserved for data that
 /// the leader adds.
@@ -269,43 +273,57 @@ async fn acknowledge(
     awaited: AckScope,
 ) -> ControlAck {
     let clock = &client.env.clock;
-    let begun = clock.now();
+    let until = clock.now() + ACK_TIMEOUT;
+    let left = || until.saturating_sub(clock.now());
     nudge(client);
+
+    let mut missing = unconfirmed(client, control, revision.0);
     loop {
-        let changed = client.heard.changed.notified();
-        let (awaiting, awaiting_nodes) = missing(client, control, revision, awaited);
-        if awaiting.is_empty() && awaiting_nodes.is_empty() {
-            return ControlAck { revision, state: AckState::Acknowledged, awaiting, awaiting_nodes, unchanged: false };
+        if matches!(awaited, AckScope::Nodes | AckScope::Nobody) {
+            missing.partitions.clear();
         }
-        let left = (begun + ACK_TIMEOUT).saturating_sub(clock.now());
-        if left.is_zero() || timeout(&**clock, left, changed).await.is_none() {
-            return ControlAck { revision, state: AckState::Pending, awaiting, awaiting_nodes, unchanged: false };
+        if matches!(awaited, AckScope::Partitions | AckScope::Nobody) {
+            missing.nodes.clear();
         }
+        let is_confirmed = missing.partitions.is_empty() && missing.nodes.is_empty();
+        if is_confirmed || left().is_zero() {
+            let state = if is_confirmed { AckState::Acknowledged } else { AckState::Pending };
+            let AwaitingV1 { partitions: awaiting, nodes: awaiting_nodes } = missing;
+            return ControlAck { revision, state, awaiting, awaiting_nodes, unchanged: false };
+        }
+
+        timeout(&**clock, left().min(ACK_POLL_INTERVAL), client.heard.changed.notified()).await;
+        let is_leader = control.group.leadership().borrow().here;
+        if is_leader {
+            missing = unconfirmed(client, control, revision.0);
+            continue;
+        }
+
+        // The leadership has moved since the commit, and the nodes now report to the new leader.
+        let request = AwaitingRequestV1 { revisions: vec![revision.0] };
+        let response = read_leader(&client.replicas, GroupId::CONTROL, &request, left()).await;
+        missing = response.ok().and_then(|mut results| results.pop()).unwrap_or(missing);
     }
 }
 
-/// Returns the partitions and the nodes that have not confirmed a change yet.
-fn missing(
-    client: &ControlClient,
-    control: &ControlReplica,
-    revision: ControlRevision,
-    awaited: AckScope,
-) -> (Vec<u32>, Vec<u64>) {
+impl AwaitingRequestV1 {
+    /// Returns the partitions and nodes that this leader is waiting for, for each revision.
+    pub(crate) async fn handle(self, client: Arc<ControlClient>, _: NodeId) -> AwaitingResponseV1 {
+        let control = confirmed_leader(&client.replicas).await?;
+        let revisions = self.revisions.into_iter().take(HOLDS_PAGE_MAX + 1);
+        Ok(revisions.map(|revision| unconfirmed(&client, &control, revision)).collect())
+    }
+}
+
+/// Returns the partitions and the nodes that have not confirmed a change to this node.
+fn unconfirmed(client: &ControlClient, control: &ControlReplica, revision: u64) -> AwaitingV1 {
     let term = control.group.leadership().borrow().term;
     let now = client.env.clock.now();
-    let mut groups = Vec::new();
-    let mut nodes = Vec::new();
-    if awaited == AckScope::Nobody {
-        return (groups, nodes);
-    }
     let topology = topology_of(client, control);
-    if matches!(awaited, AckScope::Partitions | AckScope::Everybody) {
-        groups = client.heard.awaiting(term, revision.0, topology.partitions(), now);
+    AwaitingV1 {
+        partitions: client.heard.awaiting(term, revision, topology.partitions(), now),
+        nodes: client.heard.awaiting_nodes(term, revision, admitting(&topology), now),
     }
-    if matches!(awaited, AckScope::Nodes | AckScope::Everybody) {
-        nodes = client.heard.awaiting_nodes(term, revision.0, admitting(&topology), now);
-    }
-    (groups, nodes)
 }
 
 /// Returns the topology according to the control group's own state. This node's cached topology may

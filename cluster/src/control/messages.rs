@@ -60,6 +60,20 @@ message! {
         pub records: Vec<UndoV1>,
     }
 
+    /// Asks the control group's leader what keeps changes from being acknowledged.
+    struct AwaitingRequestV1 {
+        /// The revisions of the changes.
+        pub revisions: Vec<u64>,
+    }
+
+    /// The partitions and nodes that have neither confirmed a change nor stopped serving requests.
+    struct AwaitingV1 {
+        /// The ids of the partitions.
+        pub partitions: Vec<u32>,
+        /// The ids of the nodes.
+        pub nodes: Vec<u64>,
+    }
+
     /// Requests a change to the cluster's control state.
     struct ChangeRequestV1 {
         /// Id of the credential that requested the change. Empty if the cluster itself makes the
@@ -107,6 +121,8 @@ leader_responses! {
     /// Reports whether all partitions have applied the committed change. After an error, it may be
     /// unknown whether the change was committed.
     ChangeResponseV1 = ControlAck;
+    /// One result per requested revision.
+    AwaitingResponseV1 = Vec<AwaitingV1>;
     /// The next page of the undo log.
     UndoResponseV1 = UndoPageV1;
 }

@@ -23,17 +23,13 @@ use nethical_protocol::limits::{HOLDS_MAX, HOLDS_PAGE_MAX};
 use crate::audit::reader::StoredRecord;
 use crate::audit::reader::open_body::Opened;
 use crate::audit::reader::open_body::open_all;
-use crate::control::change::{submit_change_as, topology_of};
+use crate::control::change::submit_change_as;
+use crate::control::messages::AwaitingRequestV1;
 use crate::holds::Holds;
-use crate::holds::messages::{
-    AwaitingRequestV1, AwaitingResponseV1, AwaitingV1, HeldAgentV1, HeldAgentsRequestV1, HeldAgentsResponseV1,
-    HeldAgentsV1, OffenderV1,
-};
+use crate::holds::messages::{HeldAgentV1, HeldAgentsRequestV1, HeldAgentsResponseV1, HeldAgentsV1, OffenderV1};
 use crate::holds::offenders;
 use crate::holds::seen::nearest;
-use crate::replicas::leaders::{
-    call_owners, check_handoffs_known, confirmed_leader, confirmed_local_leader, read_leader,
-};
+use crate::replicas::leaders::{call_owners, check_handoffs_known, confirmed_local_leader, read_leader};
 use crate::residency::VisiblePartitions;
 use crate::rules::ControlCommandV1;
 use crate::rules::holds::HeldScope;
@@ -162,20 +158,8 @@ async fn clear_acknowledged(holds: &Holds, page: &mut [ActiveHoldView]) {
     }
     let request = AwaitingRequestV1 { revisions: open.iter().map(|held| held.revision.unwrap_or(u64::MAX)).collect() };
     let Ok(answer) = read_leader(&holds.replicas, GroupId::CONTROL, &request, AWAITING_TIMEOUT).await else { return };
-    for (held, awaited) in open.into_iter().zip(answer.partitions) {
-        held.awaiting.retain(|group| awaited.contains(group));
-    }
-}
-
-impl AwaitingRequestV1 {
-    /// Returns the partitions that have neither applied each revision nor stopped making decisions.
-    pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> AwaitingResponseV1 {
-        let control = confirmed_leader(&holds.replicas).await?;
-        let term = control.group.leadership().borrow().term;
-        let topology = topology_of(&holds.control, &control);
-        let now = holds.env.clock.now();
-        let awaiting = |revision: u64| holds.control.heard.awaiting(term, revision, topology.partitions(), now);
-        Ok(AwaitingV1 { partitions: self.revisions.into_iter().take(HOLDS_PAGE_MAX + 1).map(awaiting).collect() })
+    for (held, awaited) in open.into_iter().zip(answer) {
+        held.awaiting.retain(|group| awaited.partitions.contains(group));
     }
 }
 

@@ -24,18 +24,6 @@ message! {
         pub issued_at_ms: u64,
     }
 
-    /// Asks the control group's leader which partitions keep changes from being acknowledged.
-    struct AwaitingRequestV1 {
-        /// The revisions of the changes.
-        pub revisions: Vec<u64>,
-    }
-
-    /// The partitions that keep changes from being acknowledged.
-    struct AwaitingV1 {
-        /// One list of partitions per requested revision.
-        pub partitions: Vec<Vec<u32>>,
-    }
-
     /// Asks whether any decision in a partition's audit log matches a filter.
     struct HasActedRequestV1 {
         /// The partition to search.
@@ -111,8 +99,6 @@ leader_responses! {
     /// The id of the audit record that the request created, and the number of additional people who
     /// must approve before the hold is lifted.
     HoldAgentResponseV1 = (DecisionId, u8);
-    /// The partitions that the control group's leader is waiting for.
-    AwaitingResponseV1 = AwaitingV1;
     /// Whether any decision matches, or `None` if the search could not be completed.
     HasActedResponseV1 = Option<bool>;
     /// The agents under a hold, reported by a leader that has confirmed its leadership with a

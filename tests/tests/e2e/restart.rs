@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use nethical_tests::cluster::{Cluster, nethical, pause, spawn_quietly};
+use nethical_tests::machines::{Machines, endpoint};
 
 fn assert_decides(cluster: &Cluster, node: u16) {
     let action = json!({ "tenant": "shop", "agent_id": "a", "kind": "tool_call", "name": "search" }).to_string();
@@ -142,4 +143,27 @@ fn a_node_that_crashes_during_its_first_start_creates_its_remaining_groups() {
     assert!(is_marked && killed.is_ok(), "{killed:?}");
     cluster.run_dev().expect("it is ready after the crash");
     assert_decides(&cluster, 1);
+}
+
+#[test]
+#[ignore = "slow: drains every node"]
+fn slow_changes_are_acknowledged_while_the_control_groups_leader_moves() {
+    let mut machines = Machines::for_nodes(3);
+    let host = Machines::new_host();
+    machines.ok(&format!("nethical init zoo --name zoo --region eu-west-1 --host {host} --nodes 3 --partitions 2"));
+    machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());
+    machines.set("NETHICAL_ENDPOINT", endpoint(&host));
+    machines.start("zoo", &[1, 2, 3]);
+    machines.until("nethical status -o json", r#""condition": "healthy""#);
+    machines.ok("nethical tenant put bank");
+
+    let printed = machines.ok("for limit in a b c; do
+            while [ ! -e drained ]; do
+                amount=$((amount + 1)); nethical limit set bank $limit --lifetime $amount --key agent
+            done &
+        done
+        for node in 1 2 3 1 2 3; do nethical node drain $node --wait; nethical node undrain $node; done
+        touch drained; wait");
+    assert!(printed.contains("is drained") && printed.contains("usage kept: in effect everywhere"), "{printed}");
+    assert!(!printed.contains("PENDING"), "{printed}");
 }
