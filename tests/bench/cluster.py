@@ -34,6 +34,23 @@ def running(command, log, **options):
             process.kill()
 
 
+def run(*command, **options):
+    done = subprocess.run([str(word) for word in command], check=False, capture_output=True, text=True, **options)
+    if done.returncode != 0:
+        raise RuntimeError(f"{command[0]} exited with {done.returncode}: {done.stdout[-500:]} {done.stderr[-500:]}")
+    return done.stdout
+
+
+def eventually(attempt, failure="a server did not start"):
+    """Repeats a function until it returns a true value without failing, for at most 30 seconds."""
+    for _ in range(150):
+        with contextlib.suppress(RuntimeError):
+            if result := attempt():
+                return result
+        time.sleep(0.2)
+    raise RuntimeError(failure)
+
+
 def resident_mib(pid):
     """Returns the current and the highest resident memory of a process. It needs Linux."""
     status = pathlib.Path(f"/proc/{pid}/status").read_text()
@@ -93,6 +110,12 @@ class Cluster:
 
     def token(self):
         return (self.data / "admin-token").read_text().strip()
+
+    def partitions(self):
+        return json.loads(self.cli("status", "-o", "json"))["partitions"]
+
+    def records(self):
+        return sum(partition["leaves"] for partition in self.partitions())
 
     def cli(self, *arguments):
         """Runs a command as the administrator, and returns its output."""

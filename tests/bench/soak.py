@@ -23,7 +23,7 @@ import time
 import tomllib
 
 from cluster import resident_mib, running
-from workload import small_action
+from workload import request_id, small_action
 
 TENANT = "soak"
 AGENTS = 10_000
@@ -113,12 +113,6 @@ async def create_keys(nodes, token):
         return name, (await create(name, role="agent", agents=[name]))["key"], nodes[at:] + nodes[:at]
 
     return await asyncio.gather(*map(create_agent, range(AGENTS))), (await create("gateway", role="gateway"))["key"]
-
-
-def request_id(rng):
-    """Returns a UUIDv7 (RFC 9562)."""
-    digits = f"{time.time_ns() // 10**6:012x}7{rng.getrandbits(12):03x}8{rng.getrandbits(60):015x}"
-    return "-".join([digits[:8], digits[8:12], digits[12:16], digits[16:20], digits[20:]])
 
 
 async def send_load(nodes, agents, gateway_key, phase, seconds, results):

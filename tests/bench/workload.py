@@ -1,4 +1,6 @@
-"""The requests of the benchmarks. Each function returns a path and a body without a sender."""
+"""The requests of the benchmarks. Each request is a path and a body without a sender."""
+
+import time
 
 WORDS = "harvest orchard ladder basket weather tractor market price crate label frost valley".split()
 FUNCTION = '''
@@ -9,6 +11,12 @@ def {0}_{1}_{3}(self, {2}, limit={3}):
         raise ValueError(f"too many {1}s: {{len(found)}}")
     return os.path.join(self.root, "{2}", str(found[0]))
 '''
+
+
+def request_id(rng):
+    """Returns a UUIDv7 (RFC 9562)."""
+    digits = f"{time.time_ns() // 10**6:012x}7{rng.getrandbits(12):03x}8{rng.getrandbits(60):015x}"
+    return "-".join([digits[:8], digits[8:12], digits[12:16], digits[16:20], digits[20:]])
 
 
 def prose(rng, size):
