@@ -11,9 +11,7 @@ import sys
 
 import matplotlib.pyplot as plt
 
-from compare import LATENCY
-
-COLOURS = ["#1f5fa8", "#8fb8e8", "#777777", "#bbbbbb"]
+COLOURS = ["#1f5fa8", "#8fb8e8", "#777777"]
 
 
 def main():
@@ -28,7 +26,7 @@ def main():
         systems = [name for name in results if case in results[name][0]]
         rounds = [[one[case] for one in results[name]] for name in systems]
         medians = [statistics.median(values) for values in rounds]
-        labels = [f"{median:.1f} ms" if case == LATENCY else f"{median:,.0f}/s" for median in medians]
+        labels = [f"{median:,.0f}/s" for median in medians]
         cells = dict(zip(systems, labels))
         print(f"| {case} |", " | ".join(cells.get(name, "–") for name in results), "|")
 
@@ -37,8 +35,7 @@ def main():
         for row, (values, label) in enumerate(zip(rounds, labels)):
             panel.plot(values, [row] * len(values), "k|", markersize=7)
             panel.annotate(label, (max(values), row), (6, 0), textcoords="offset points", va="center")
-        unit = "milliseconds, lower is better" if case == LATENCY else "actions per second, higher is better"
-        panel.set_title(f"{case} ({unit})", loc="left", fontsize=10, fontweight="bold")
+        panel.set_title(f"{case} (actions per second, higher is better)", loc="left", fontsize=10, fontweight="bold")
         panel.set_xlim(0, 1.2 * max(map(max, rounds)))
         panel.invert_yaxis()
         panel.spines[["top", "right"]].set_visible(False)
