@@ -1,15 +1,13 @@
 //! Caches analysis results, because agents often repeat the same tool calls.
 
-pub(super) mod memo;
-
 use nethical_protocol::sha256::Sha256;
 
 use nethical_protocol::action::Action;
 
 use super::{Analysis, Environment, Value, commands_in};
 use crate::git_status::GIT_STATUS;
+use crate::memo::Memo;
 use crate::text::lists::contains_any;
-use memo::Memo;
 
 /// Maximum size of the arguments and the relevant context of a cached action, in bytes. Larger
 /// inputs are usually files or prompts, which rarely repeat and can cost more to hash than to analyse.
