@@ -59,7 +59,7 @@ use crate::knowledge::Knowledge;
 use crate::text::bytes::ByteSet;
 use crate::text::encoded;
 use crate::text::normalise::{Form, Normalised, boundary_after, boundary_before};
-use crate::{Analysis, AnalysisCache, Danger, Environment, Footprint};
+use crate::{Analysis, Danger, Footprint};
 
 /// Version of the detectors. Increment it whenever a change can produce different findings for the
 /// same text.
@@ -428,14 +428,9 @@ impl Report for EncodedPayloadScan<'_> {
 /// between clones, so create one instance and clone it.
 #[derive(Clone)]
 pub struct Detectors {
-    tables: Arc<Tables>,
+    anchors: Arc<Anchors>,
     own: Option<Arc<OwnPatterns>>,
     off: DetectorSet,
-}
-
-struct Tables {
-    anchors: Anchors,
-    repeats: AnalysisCache,
 }
 
 impl Default for Detectors {
@@ -451,11 +446,7 @@ impl Detectors {
             phrases::RULES,
             secrets::anchors().chain(patterns::anchors_in(&Knowledge::built_in().entries)),
         );
-        Self {
-            tables: Arc::new(Tables { anchors, repeats: AnalysisCache::default() }),
-            own: None,
-            off: DetectorSet::NONE,
-        }
+        Self { anchors: Arc::new(anchors), own: None, off: DetectorSet::NONE }
     }
 
     /// Returns a copy in which the detectors in `off` are disabled. This is cheap, because the
@@ -470,11 +461,6 @@ impl Detectors {
     #[must_use]
     pub fn with(&self, own: Option<Arc<OwnPatterns>>) -> Self {
         Self { own, ..self.clone() }
-    }
-
-    /// Analyses an action, using a cached result if one is available.
-    pub fn read<'a>(&self, action: &'a Action, environment: &Environment) -> Analysis<'a> {
-        self.tables.repeats.read(action, environment)
     }
 
     /// Scans plain text.
@@ -538,7 +524,7 @@ impl Detectors {
             let normalised = Normalised::of(source, form);
             let text = normalised.text().as_bytes();
             let mut scan = Scan { findings: &mut findings, normalised: &normalised, field };
-            let complete = self.tables.anchors.scan(text, &mut scan);
+            let complete = self.anchors.scan(text, &mut scan);
             scan_bytes(text, &mut scan);
             self.own.iter().for_each(|own| own.scan(text, &steps, &mut scan));
             let complete = self.scan_encoded(text, 0, &steps, &mut scan) && complete && steps.left() > 0;
@@ -556,7 +542,7 @@ impl Detectors {
         let mut complete = true;
         encoded::for_each(text, &mut |decoded| {
             let mut inner = EncodedPayloadScan { outer: &mut *report, run: decoded.run };
-            complete &= self.tables.anchors.scan(decoded.bytes, &mut inner);
+            complete &= self.anchors.scan(decoded.bytes, &mut inner);
             self.own.iter().for_each(|own| own.scan(decoded.bytes, steps, &mut inner));
             if decoded.may_hide_more && depth + 1 < encoded::DEPTH_MAX {
                 complete &= self.scan_encoded(decoded.bytes, depth + 1, steps, &mut inner);

@@ -11,8 +11,6 @@ pub mod paths;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
-use nethical_protocol::sha256::Sha256;
-
 use nethical_protocol::wildcard;
 
 use super::{Effects, names};
@@ -42,8 +40,6 @@ static BUILT_IN: LazyLock<Knowledge> = LazyLock::new(|| {
 pub struct Knowledge {
     /// The entries as they appear in the TOML source.
     pub entries: Entries,
-    /// The first 16 bytes of the SHA-256 digest of the TOML source.
-    pub digest: [u8; 16],
     /// The indexed patterns of all `[[path]]` entries.
     pub paths: PathPatterns,
     programs: NameIndex,
@@ -84,7 +80,6 @@ impl Knowledge {
     pub fn parse(text: &str) -> Result<Self, toml::de::Error> {
         let entries: Entries = toml::from_str(text)?;
         Ok(Self {
-            digest: *Sha256::digest(text).first_chunk().expect("a digest has 32 bytes"),
             paths: PathPatterns::new(&entries.path),
             programs: NameIndex::new(entries.program.iter().map(|entry| entry.names.iter().map(str::to_lowercase))),
             commands: NameIndex::new(entries.command.iter().map(|entry| entry.programs.iter().map(str::to_lowercase))),

@@ -652,3 +652,13 @@ fn abbreviated_git_options_are_recognised() {
     }
     assert!(!dangers_of_command("git push --force-with-lease").has(Danger::LosesWork));
 }
+
+#[test]
+fn a_command_in_the_context_is_analysed_too() {
+    let mut call = action(ActionKind::ToolCall, "shell", "{}");
+    assert_eq!(Analysis::of(&call).found.severity(), 0);
+    for context in [r#"{"app": "shop", "command": "rm -rf /"}"#, r#"{"action.propertys": {"cmd": "rm -rf /"}}"#] {
+        call.context_json = context.into();
+        assert!(Analysis::of(&call).found.severity() >= BLOCKED, "{context}");
+    }
+}

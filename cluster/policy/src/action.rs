@@ -112,7 +112,7 @@ pub fn evaluate_in_session<'a>(
     let declared = bundle.names.tools.effects(&action.tenant, &action.name);
     let memory = files.clone().map(|files| files as Arc<dyn FileMemory>);
     let environment = Environment { files: memory, declared, ..bundle.own.environment() };
-    let mut analysis = detectors.read(action, &environment);
+    let mut analysis = Analysis::within(action, &environment);
     analysis.external = external.cloned();
     let scripts_version = files.map_or(0, |files| files.newest_script_version());
     let masked_path = dotenv::masked_path(action).map(|path| analysis.found.locate(&path.as_str().into()).path);
@@ -130,7 +130,7 @@ pub fn evaluate_in_session<'a>(
     keep_secrets(&findings, &mut analysis.found);
     literals::judge(&literals_in(action, &findings), action, &mut analysis);
     let shows = matches!(action.kind, ActionKind::Observation | ActionKind::ModelCall);
-    let source = shows.then(|| Source::of(action, detectors, &environment));
+    let source = shows.then(|| Source::of(action, &environment));
     if let Some(source) = &source {
         findings.add_classified(source.score);
         if action.kind == ActionKind::Observation && source.trust == Trust::Untrusted {
@@ -180,7 +180,7 @@ pub fn evaluate_in_session<'a>(
         );
         let has_entities = level >= Redaction::Standard && external.is_some_and(|scan| !scan.spans.is_empty());
         if has_entities || found.detections.iter().any(|detection| detection.detector == SECRETS) {
-            marks.files.extend(marker.redacted_files(action, has_entities, detectors, &environment));
+            marks.files.extend(marker.redacted_files(action, has_entities, &environment));
         }
     }
     Evaluated {

@@ -420,7 +420,7 @@ impl Report for Work {
 fn work_of(detectors: &Detectors, text: &str) -> Work {
     let normalised = Normalised::of(text, Form::Json);
     let mut work = Work::default();
-    detectors.tables.anchors.scan(normalised.text().as_bytes(), &mut work);
+    detectors.anchors.scan(normalised.text().as_bytes(), &mut work);
     scan_bytes(normalised.text().as_bytes(), &mut work);
     detectors.scan_encoded(normalised.text().as_bytes(), 0, &crate::fuel::Fuel::default(), &mut work);
     work

@@ -12,13 +12,13 @@
 
 use serde_json::value::RawValue;
 
-use nethical_analysis::detect::{Detectors, external};
+use nethical_analysis::detect::external;
 use nethical_analysis::environment::FileState;
 use nethical_analysis::found::shown;
 use nethical_analysis::programs::is_in;
 use nethical_analysis::text::lists::ends_with_any;
 use nethical_analysis::text::normalise::{Form, Normalised};
-use nethical_analysis::{Danger, Effects, Environment, Footprint};
+use nethical_analysis::{Analysis, Danger, Effects, Environment, Footprint};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::fields::JsonFields;
 
@@ -69,7 +69,6 @@ impl Marker {
         &self,
         observation: &Action,
         has_entities: bool,
-        detectors: &Detectors,
         environment: &Environment,
     ) -> Vec<(u64, FileState)> {
         let Some(args) = call_arguments(&observation.context_json) else { return Vec::new() };
@@ -87,7 +86,7 @@ impl Marker {
             context_json: "{}".to_owned(),
             ..Action::default()
         };
-        let paths = detectors.read(&call, environment).found.paths;
+        let paths = Analysis::within(&call, environment).found.paths;
         let state = FileState { is_new: true, ..FileState::default() };
         let mut files = Vec::new();
         for path in paths.iter().filter(|path| !ends_with_any(path, &TEMPLATES)).take(FILES_MAX) {

@@ -1,7 +1,6 @@
 //! Determines the trust level of an observation's content. Trust depends only on the source of the
 //! content, never on its wording.
 
-use nethical_analysis::detect::Detectors;
 use nethical_analysis::environment::FileState;
 use nethical_analysis::fuel::Fuel;
 use nethical_analysis::knowledge::Knowledge;
@@ -47,7 +46,7 @@ pub struct Source {
 
 impl Source {
     /// Determines the source of an observation or a model call from its name and context.
-    pub fn of(action: &Action, detectors: &Detectors, environment: &Environment) -> Self {
+    pub fn of(action: &Action, environment: &Environment) -> Self {
         let context = Value::shallow(&action.context_json);
         let by_agent = action.is_self_reported;
         let by_hook = context.get(BY_HOOK).is_some();
@@ -77,7 +76,7 @@ impl Source {
             Some(_) => Trust::Untrusted,
         };
         if source.trust == Trust::Workspace {
-            source.follow_call(action, own.is_some(), detectors, environment);
+            source.follow_call(action, own.is_some(), environment);
         }
         source
     }
@@ -85,7 +84,7 @@ impl Source {
     /// Checks whether a workspace tool, such as a shell, returned content from outside the agent's
     /// workspace. The check analyses the tool call that produced the content. If the call reached
     /// outside the workspace, or may have done so, the content becomes untrusted.
-    fn follow_call(&mut self, action: &Action, is_declared: bool, detectors: &Detectors, environment: &Environment) {
+    fn follow_call(&mut self, action: &Action, is_declared: bool, environment: &Environment) {
         let reported: Reported<'_> = serde_json::from_str(&action.context_json).unwrap_or_default();
         self.call_json = reported.call.map_or("", |call| call.args.get()).to_owned();
         let call = Action {
@@ -99,7 +98,7 @@ impl Source {
                 .map_or_else(|| "{}".to_owned(), |root| format!(r#"{{"workspace":{root}}}"#)),
             ..Action::default()
         };
-        let Analysis { mut found, .. } = detectors.read(&call, environment);
+        let Analysis { mut found, .. } = Analysis::within(&call, environment);
         let is_untold =
             found.directory.is_empty() || self.call_json.is_empty() && found.effects.contains(Effects::RUNS_CODE);
         let may_be_foreign = found.has_foreign_input || found.is_too_complex();

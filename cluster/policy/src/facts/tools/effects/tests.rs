@@ -17,7 +17,6 @@ const ASKS: &str = r#"@id("all") permit(principal, action, resource);
 @id("ask") @verdict("escalate") forbid(principal, action, resource)
 when { context.effects.irreversible || context.effects.tainted_target };"#;
 
-/// Shared by all tests, so that they also check the key of the analysis cache.
 static DETECTORS: LazyLock<Detectors> = LazyLock::new(Detectors::new);
 
 fn call(name: &str, args: &Json, annotations: &Json) -> Action {
