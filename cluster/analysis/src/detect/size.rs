@@ -1,5 +1,5 @@
 //! Detects anomalous payloads: very long texts, long runs of one character, many invisible
-//! characters, or more possible matches than the other detectors can check.
+//! or expanding characters, or more possible matches than the other detectors can check.
 
 use super::{PAYLOAD, Report};
 use crate::text::normalise::Normalised;
@@ -21,6 +21,7 @@ pub(super) fn judge(source_bytes: usize, normalised: &Normalised<'_>, exhausted:
     found(source_bytes >= LARGE_BYTES, 300);
     found(text.len() >= REPEATS && has_long_repeat(text), 400);
     found(normalised.invisible_count() >= INVISIBLE_COUNT, 600);
+    found(normalised.unexpanded_bytes() > 0, 600);
     found(exhausted, 600);
 }
 
@@ -53,6 +54,8 @@ mod tests {
         assert_eq!(severity(&prose.repeat(40)), 300);
         assert_eq!(severity(&format!("{prose}{}", "A".repeat(600))), 400);
         assert_eq!(severity(&format!("x{}", "\u{200b}".repeat(40))), 600);
+        assert_eq!(severity("\u{fdfa}"), 0);
+        assert_eq!(severity(&"\u{fdfa}".repeat(40)), 600);
         assert_eq!(severity(&"-".repeat(511)), 0);
         assert_eq!(severity(&"-".repeat(512)), 400);
     }

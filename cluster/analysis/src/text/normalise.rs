@@ -12,7 +12,7 @@
 
 use std::borrow::Cow;
 
-use unicode_normalization::char::is_combining_mark;
+use unicode_normalization::char::{decompose_compatible, is_combining_mark};
 use unicode_normalization::{IsNormalized, UnicodeNormalization, is_nfkc_quick};
 
 use super::bytes::ByteSet;
@@ -21,6 +21,9 @@ use super::bytes::ByteSet;
 static PLAIN: ByteSet = ByteSet::new(&[b' '..=b'~'], b"\t\n\r");
 /// Bytes that need no normalisation in JSON. The set equals `PLAIN` without the backslash.
 static PLAIN_IN_JSON: ByteSet = ByteSet::new(&[b' '..=b'[', b']'..=b'~'], b"\t\n\r");
+
+/// Maximum number of bytes that NFKC may add to one text. U+FDFA, for example, grows from 3 to 33 bytes.
+const GROWTH_BYTES_MAX: usize = 512 * 1024;
 
 /// The format of the source text, which determines whether escapes are resolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,16 +42,19 @@ pub struct Normalised<'a> {
     /// one final entry with the length of the source. Empty if `text` is the unchanged source.
     origins: Vec<u32>,
     invisible_count: usize,
+    unexpanded_bytes: usize,
 }
 
 impl<'a> Normalised<'a> {
-    /// Normalises `source`. The result is at most `4 * source.len() + 64` bytes long.
+    /// Normalises `source`. The result is at most `4 * source.len() + 64` bytes long, and at most 512 KiB
+    /// longer than the source. A character whose expansion does not fit is kept as it is. All other characters
+    /// are still normalised, so padding cannot hide the text after it.
     pub fn of(source: &'a str, form: Form) -> Self {
         let escapes = form == Form::Json;
         let plain = if escapes { &PLAIN_IN_JSON } else { &PLAIN };
         let mut run = plain.span(source.as_bytes());
         if run == source.len() {
-            return Self { text: Cow::Borrowed(source), origins: Vec::new(), invisible_count: 0 };
+            return Self { text: Cow::Borrowed(source), origins: Vec::new(), invisible_count: 0, unexpanded_bytes: 0 };
         }
         let mut writer = Writer::new(source.len());
         let mut offset = 0;
@@ -65,7 +71,12 @@ impl<'a> Normalised<'a> {
             run = plain.span(&source.as_bytes()[offset..]);
         }
         writer.origins.push(source.len() as u32);
-        Self { text: Cow::Owned(writer.text), origins: writer.origins, invisible_count: writer.invisible_count }
+        Self {
+            text: Cow::Owned(writer.text),
+            origins: writer.origins,
+            invisible_count: writer.invisible_count,
+            unexpanded_bytes: writer.unexpanded_bytes,
+        }
     }
 
     /// Returns the normalised text.
@@ -76,6 +87,12 @@ impl<'a> Normalised<'a> {
     /// Returns the number of invisible characters that were removed or made visible.
     pub fn invisible_count(&self) -> usize {
         self.invisible_count
+    }
+
+    /// Returns an upper bound on the number of bytes that the expansions which did not fit would have
+    /// added. It is 0 if the text is fully normalised.
+    pub fn unexpanded_bytes(&self) -> usize {
+        self.unexpanded_bytes
     }
 
     /// Maps a byte range of the normalised text to the corresponding byte range of the source. The
@@ -120,7 +137,8 @@ struct Writer {
     text: String,
     origins: Vec<u32>,
     invisible_count: usize,
-    bytes_max: usize,
+    unexpanded_bytes: usize,
+    growth_bytes_left: usize,
 }
 
 impl Writer {
@@ -129,7 +147,8 @@ impl Writer {
             text: String::with_capacity(source_bytes),
             origins: Vec::with_capacity(source_bytes + 1),
             invisible_count: 0,
-            bytes_max: source_bytes * 4 + 64,
+            unexpanded_bytes: 0,
+            growth_bytes_left: (source_bytes * 3 + 64).min(GROWTH_BYTES_MAX),
         }
     }
 
@@ -149,10 +168,19 @@ impl Writer {
             return;
         }
         let folded = fold_confusable(character);
-        let full = self.text.len() + 40 > self.bytes_max;
-        if full || is_nfkc_quick(std::iter::once(folded)) == IsNormalized::Yes {
+        if is_nfkc_quick(std::iter::once(folded)) == IsNormalized::Yes {
             return self.keep(folded, origin);
         }
+
+        // The decomposition is cheaper to compute than NFKC, and is never shorter.
+        let mut decomposed_bytes: usize = 0;
+        decompose_compatible(folded, |part| decomposed_bytes += part.len_utf8());
+        let growth_bytes = decomposed_bytes.saturating_sub(folded.len_utf8());
+        if growth_bytes > self.growth_bytes_left {
+            self.unexpanded_bytes += growth_bytes;
+            return self.keep(folded, origin);
+        }
+        self.growth_bytes_left -= growth_bytes;
         for part in std::iter::once(folded).nfkc().filter(|part| !is_combining_mark(*part)) {
             self.keep(part, origin);
         }
@@ -321,6 +349,16 @@ mod tests {
         assert_eq!(plain("\u{e0069}\u{e0067}"), "ig");
         assert_eq!(Normalised::of(r"\u0069gnore\nall \ud83d\ude00", Form::Json).text(), "ignore\nall 😀");
         assert_eq!(Normalised::of(r"broken \u12 \ud800 \", Form::Json).text(), "broken \\u12 \u{fffd} \\");
+    }
+
+    #[test]
+    fn expansion_is_bounded_and_the_text_after_it_is_still_normalised() {
+        for count in [100, 100_000] {
+            let source = "\u{fdfa}".repeat(count) + "ｉｇｎｏｒｅ";
+            let text = plain(&source);
+            assert!(text.len() <= (4 * source.len() + 64).min(source.len() + GROWTH_BYTES_MAX));
+            assert!(text.ends_with("ignore"));
+        }
     }
 
     #[test]

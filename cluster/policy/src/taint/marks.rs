@@ -33,11 +33,12 @@ pub(super) const CONTENT_FUEL: usize = 4_000_000;
 /// Fixed fuel cost of visiting one value or key. Each byte of its text costs one more unit.
 pub(super) const VALUE_COST: usize = 32;
 
-/// Normalises a string, and charges for the longer of the original and the result. Returns `None`
-/// if the fuel runs out.
+/// Normalises a string, and charges for the longer of the original and its full expansion. Returns
+/// `None` if the fuel runs out.
 pub(super) fn normalised<'t>(text: &'t str, fuel: &Fuel) -> Option<Normalised<'t>> {
     let result = fuel.charge_fuel(text.len()).then(|| Normalised::of(text, Form::Json))?;
-    fuel.charge_fuel(result.text().len().saturating_sub(text.len())).then_some(result)
+    let expanded_bytes = result.text().len() + result.unexpanded_bytes();
+    fuel.charge_fuel(expanded_bytes.saturating_sub(text.len())).then_some(result)
 }
 
 /// A list of strings that is stored in a single allocation, because one action can contain a
