@@ -7,7 +7,8 @@ use cedar_policy::{Context, EvalResult};
 use super::PolicyInput;
 use super::diff::{RuleView, view};
 use super::error::PolicyError;
-use super::facts::Facts;
+use super::facts::given::Selected;
+use super::facts::{FactSource, Facts};
 use super::read;
 use super::reads::{FactSet, paths_in};
 use super::request::Vocabulary;
@@ -35,7 +36,8 @@ pub fn explain(text: &str, rules: &[[u8; 8]], input: &PolicyInput<'_>) -> Result
         }
     })?;
 
-    let facts = Facts::of(input, &names, FactSet::EVERYTHING);
+    let source = FactSource::new(input, &names, FactSet::EVERYTHING);
+    let facts = Facts::of(&source, FactSet::EVERYTHING, Selected::All);
     let (request, _) = Vocabulary::new().request(&facts, &names, FactSet::EVERYTHING);
     let context = request.context().expect("a request has a context");
     let explained = asked.iter().map(|statement| {

@@ -1,5 +1,5 @@
-//! Collects the attributes of an action that a policy bundle reads. Attributes that the bundle does
-//! not read are left empty.
+//! Collects the attributes of an action that a set of policies reads. The other attributes are left
+//! empty.
 
 pub mod cedar;
 pub mod detector;
@@ -11,11 +11,12 @@ mod sandbox;
 pub mod time;
 pub mod tools;
 
+use std::cell::OnceCell;
 use std::hash::{Hash, Hasher};
 
 use nethical_analysis::detect;
 use nethical_analysis::found::PLACES_MAX;
-use nethical_analysis::{Analysis, Danger, Effects, Finding, QueriedTools, names};
+use nethical_analysis::{Analysis, Danger, Effects, Finding, QueriedTools, Value, names};
 use nethical_ledger::outcome::RiskTier;
 use nethical_ledger::quota::band::QuotaLevel;
 use nethical_protocol::action::ActionKind;
@@ -24,7 +25,7 @@ use nethical_protocol::decision::AgentStatus;
 use super::PolicyInput;
 use super::reads::FactSet;
 use detector::DetectorFacts;
-use given::{AttributeShape, Fact, RequestProperties};
+use given::{AttributeShape, Fact, RequestProperties, Selected};
 use patterns::PatternList;
 use tools::Tools;
 
@@ -52,6 +53,93 @@ pub(super) struct Names {
     pub tools: Tools,
 }
 
+/// An action from which the [`Facts`] of several slices are taken. Expensive values are computed at
+/// most once, when a slice first needs them.
+pub(super) struct FactSource<'a> {
+    pub input: &'a PolicyInput<'a>,
+    pub names: &'a Names,
+    /// See [`Facts::tool_of_server`].
+    pub tool_of_server: String,
+    is_list_cut: bool,
+    outside: OnceCell<Vec<bool>>,
+    changes_outside: OnceCell<Vec<bool>>,
+    /// All of the bundle's pattern lists are matched together, because they share a step limit.
+    matches: OnceCell<Vec<bool>>,
+    /// The arguments with their default values, or `None` if the tool is not declared.
+    filled_args: OnceCell<Option<Value<'a>>>,
+    properties: OnceCell<RequestProperties<'a>>,
+}
+
+impl<'a> FactSource<'a> {
+    /// `bundle_reads` contains the facts that the whole bundle reads for the action's kind.
+    pub(super) fn new(input: &'a PolicyInput<'a>, names: &'a Names, bundle_reads: FactSet) -> Self {
+        Self {
+            input,
+            names,
+            tool_of_server: names::with_server(input.name),
+            is_list_cut: reads_a_cut_list(input.analysis, names, bundle_reads),
+            outside: OnceCell::new(),
+            changes_outside: OnceCell::new(),
+            matches: OnceCell::new(),
+            filled_args: OnceCell::new(),
+            properties: OnceCell::new(),
+        }
+    }
+
+    /// Returns `true` if the action has this danger.
+    pub(super) fn has(&self, danger: Danger) -> bool {
+        self.input.analysis.found.findings.iter().any(|found| found.danger == danger)
+            || (danger == Danger::TooComplex && self.is_list_cut)
+    }
+
+    fn outside(&self) -> &[bool] {
+        self.outside.get_or_init(|| self.leaves(&self.names.places, false)).as_slice()
+    }
+
+    fn changes_outside(&self) -> &[bool] {
+        self.changes_outside.get_or_init(|| self.leaves(&self.names.kept, true)).as_slice()
+    }
+
+    fn leaves(&self, lists: &[String], only_changes: bool) -> Vec<bool> {
+        let analysis = self.input.analysis;
+        places::evaluate(lists, only_changes, self.input.kind, &analysis.found, &analysis.recipients)
+    }
+
+    fn matches(&self) -> &[bool] {
+        self.matches.get_or_init(|| patterns::evaluate(&self.names.patterns, &self.input.analysis.found)).as_slice()
+    }
+
+    fn args(&self) -> &Value<'a> {
+        let input = self.input;
+        let tools = &self.names.tools;
+        let filled = self.filled_args.get_or_init(move || {
+            let tool = tools.called(input.tenant, &self.tool_of_server, &input.analysis.tool)?;
+            Some(tool.filled(&input.analysis.args))
+        });
+        filled.as_ref().unwrap_or(&input.analysis.args)
+    }
+
+    fn properties(&self) -> &RequestProperties<'a> {
+        self.properties.get_or_init(|| RequestProperties::verified(self.input))
+    }
+
+    /// Extracts the selected arguments and properties.
+    fn given(&self, selected: Selected<'_>) -> Vec<(&'static str, Fact)> {
+        let read = |root: &'static str| {
+            let part = selected.under(root)?;
+            let shape = self.names.given.under(root)?;
+            let value = match root {
+                "args" => self.args(),
+                "user" => &self.properties().user,
+                "facts" => &self.properties().facts,
+                _ => &self.properties().resource,
+            };
+            Some((root, shape.read_selected(Some(value), part)))
+        };
+        ["args", "user", "facts", "resource"].into_iter().filter_map(read).collect()
+    }
+}
+
 /// The attributes of an action that are visible to policies.
 #[derive(Debug, Hash)]
 pub(super) struct Facts<'a> {
@@ -60,7 +148,7 @@ pub(super) struct Facts<'a> {
     pub tool: &'a str,
     /// The tool's canonical name, prefixed with the name of the server that provides the tool. It
     /// equals `tool` if there is no server.
-    pub tool_of_server: String,
+    pub tool_of_server: &'a str,
     pub tenant: &'a str,
     pub agent: &'a str,
     pub session: &'a str,
@@ -95,37 +183,38 @@ pub(super) struct Facts<'a> {
     /// Roughly how much quota is left for each limit in `Names::limits`, in the same order.
     pub bands: Vec<QuotaLevel>,
     /// For each entry of `Names::places`, whether the action accesses anything outside it.
-    pub outside: Vec<bool>,
+    pub outside: &'a [bool],
     /// For each entry of `Names::kept`, whether the action changes anything outside it.
-    pub changes_outside: Vec<bool>,
+    pub changes_outside: &'a [bool],
     /// For each entry of `Names::patterns`, whether the action matches it.
-    pub matches: Vec<bool>,
+    pub matches: &'a [bool],
     /// Tools for which `context.recipients_from` and `context.called` are true.
-    pub answers: &'a QueriedTools,
+    pub answers: Option<&'a QueriedTools>,
     /// The values of the attributes that the bundle reads by name, grouped by root: `args`, `user`, `facts`
     /// or `resource`.
     pub given: Vec<(&'static str, Fact)>,
 }
 
 impl<'a> Facts<'a> {
-    pub(super) fn of(input: &PolicyInput<'a>, names: &Names, reads: FactSet) -> Self {
+    /// Collects the facts in `reads`, and the `selected` arguments and properties.
+    pub(super) fn of(source: &'a FactSource<'_>, reads: FactSet, selected: Selected<'_>) -> Self {
+        let input: &'a PolicyInput<'a> = source.input;
         let text = |facts: FactSet, text: &'a str| if reads.any(facts) { text } else { "" };
         let number = |facts: FactSet, number: u64| if reads.any(facts) { number } else { 0 };
         let list = |facts: FactSet, list: &'a [String]| if reads.any(facts) { list } else { &[] };
         let analysis = input.analysis;
         let found = &input.analysis.found;
         let bands = input.bands.iter().copied().chain(std::iter::repeat(QuotaLevel::None));
-        let outside = |lists: &[String], only_changes: bool| {
-            places::evaluate(lists, only_changes, input.kind, found, &analysis.recipients)
-        };
+        let principal = FactSet::PRINCIPAL.or(FactSet::PRINCIPAL_ABOVE);
+        let tool = FactSet::NAME.or(FactSet::RESOURCE_ABOVE);
         Self {
             kind: input.kind,
-            tool: &analysis.tool,
-            tool_of_server: names::with_server(input.name),
-            tenant: text(FactSet::PRINCIPAL.or(FactSet::TENANT), input.tenant),
+            tool: text(tool, &analysis.tool),
+            tool_of_server: text(tool, &source.tool_of_server),
+            tenant: text(principal.or(FactSet::TENANT), input.tenant),
             agent: text(FactSet::PRINCIPAL, input.agent),
             session: text(FactSet::SESSION, input.session),
-            cohort: text(FactSet::PRINCIPAL.or(FactSet::COHORT), input.cohort),
+            cohort: text(principal.or(FactSet::COHORT), input.cohort),
             region: text(FactSet::REGION, input.region),
             resource_type: text(FactSet::RESOURCE, input.resource_type),
             resource_id: text(FactSet::RESOURCE, input.resource_id),
@@ -143,7 +232,7 @@ impl<'a> Facts<'a> {
             automated: reads.any(FactSet::FLAGS) && input.automated,
             sandboxed: reads.any(FactSet::FLAGS) && sandbox::is_sandboxed(input),
             effects: Effects::from_bits_retain(found.effects.bits() & reads.effects()),
-            dangers: dangers(&found.findings, reads, reads_a_cut_list(analysis, names, reads)),
+            dangers: dangers(&found.findings, reads, source.is_list_cut),
             paths: list(FactSet::PATHS, &found.paths),
             hosts: list(FactSet::HOSTS, &found.hosts),
             programs: list(FactSet::PROGRAMS, &found.programs),
@@ -151,25 +240,25 @@ impl<'a> Facts<'a> {
             hour: number(FactSet::HOUR, input.time.hour()),
             weekday: if reads.any(FactSet::WEEKDAY) { input.time.weekday() } else { "" },
             date: if reads.any(FactSet::DATE) { input.time.date() } else { String::new() },
-            bands: bands.take(names.limits.len()).collect(),
-            outside: outside(&names.places, false),
-            changes_outside: outside(&names.kept, true),
-            matches: patterns::evaluate(&names.patterns, found),
-            answers: &analysis.answers,
-            given: given(input, names),
+            bands: if reads.any(FactSet::QUOTA) { bands.take(source.names.limits.len()).collect() } else { Vec::new() },
+            outside: if reads.any(FactSet::PLACES) { source.outside() } else { &[] },
+            changes_outside: if reads.any(FactSet::PLACES) { source.changes_outside() } else { &[] },
+            matches: if reads.any(FactSet::PATTERNS) { source.matches() } else { &[] },
+            answers: reads.any(FactSet::ANSWERS).then_some(&analysis.answers),
+            given: source.given(selected),
         }
     }
+}
 
-    /// Encodes all attributes as a cache key. Returns `None` if the key is too long to be cached.
-    ///
-    /// The key is the concatenation of the bytes that `Hash` writes for each attribute. That
-    /// encoding is prefix-free, so the boundaries between attributes are unambiguous. Actions with
-    /// different attributes never share a key.
-    pub(super) fn key(&self) -> Option<Vec<u8>> {
-        let mut key = KeyWriter(Some(Vec::with_capacity(KEY_BYTES_MAX)));
-        self.hash(&mut key);
-        key.0
-    }
+/// Encodes a value as a cache key. Returns `None` if the key is too long to be cached.
+///
+/// The key is the concatenation of the bytes that `Hash` writes for each field. That encoding is
+/// prefix-free, so the boundaries between fields are unambiguous. Different values of one type
+/// never share a key.
+pub(super) fn cache_key(value: &impl Hash) -> Option<Vec<u8>> {
+    let mut key = KeyWriter(Some(Vec::with_capacity(KEY_BYTES_MAX)));
+    value.hash(&mut key);
+    key.0
 }
 
 /// A `Hasher` that collects the bytes written to it instead of hashing them. It contains `None`
@@ -226,26 +315,4 @@ fn severities(input: &PolicyInput<'_>) -> [u16; detect::NAMES.len()] {
         }
     }
     severities
-}
-
-/// Extracts the attributes that the bundle reads by name. The request context is parsed only if the
-/// bundle reads user or resource properties, which most bundles do not.
-fn given(input: &PolicyInput<'_>, named: &Names) -> Vec<(&'static str, Fact)> {
-    let mut given = Vec::new();
-    if let Some(args_named) = named.given.under("args") {
-        let args = &input.analysis.args;
-        let tool = named.tools.called(input.tenant, &names::with_server(input.name), &input.analysis.tool);
-        let fact = tool.map(|tool| args_named.read(Some(&tool.filled(args))));
-        given.push(("args", fact.unwrap_or_else(|| args_named.read(Some(args)))));
-    }
-    let user = named.given.under("user");
-    let resource = named.given.under("resource");
-    let facts = named.given.under("facts");
-    if facts.is_some() || user.is_some() || resource.is_some() {
-        let around = RequestProperties::verified(input);
-        given.extend(user.map(|named| ("user", named.read(Some(&around.user)))));
-        given.extend(facts.map(|named| ("facts", named.read(Some(&around.facts)))));
-        given.extend(resource.map(|named| ("resource", named.read(Some(&around.resource)))));
-    }
-    given
 }

@@ -14,7 +14,7 @@
 //! 2. A `base` directive, if the layer has none. The stored layer therefore always names its base.
 //! 3. A comment with the base's name and version, followed by the base's rules that apply.
 //!
-//! A bundle is self-contained. Evaluation knows nothing about bases, so nodes with different
+//! A bundle is self-contained. Evaluation reads only its text, so nodes with different
 //! binaries agree on every verdict, and rules change only when another bundle is activated.
 //!
 //! A base rule applies unless the layer disables it. There is one exception: a layer that has

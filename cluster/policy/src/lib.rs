@@ -32,7 +32,8 @@
 //!   and `context.quota`, have no fixed attributes. They get one attribute for each name that the
 //!   bundle reads.
 //!
-//! Results are cached, keyed by the attributes that the bundle reads.
+//! A bundle is divided into slices by scope (see `slice.rs`). The result of each slice is cached,
+//! keyed by the attributes that the slice reads.
 //!
 //! A partition's leader calls this crate before it appends an action to its log. Evaluation is a
 //! pure function. The cache affects only its speed.
@@ -74,7 +75,7 @@ pub(crate) mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
-use cedar_policy::{AuthorizationError, Authorizer, Effect, Entities, PolicyId, Request};
+use cedar_policy::Effect;
 use nethical_protocol::sha256::Sha256;
 
 use nethical_analysis::detect::Detectors;
@@ -97,13 +98,11 @@ pub use rule::{BUILT_IN, DEFAULT_DENY, RuleText, TENANT_PREFIX, TOO_COMPLEX, rul
 pub use tenant::DecidingBundles;
 
 use compose::{TOO_MANY_REQUIREMENTS, compose};
-use facts::{Facts, Names};
+use facts::{FactSource, Names, cache_key};
 use knowledge::CustomKnowledge;
 use read::Checks;
-use reads::FactSet;
-use request::Vocabulary;
-use slice::{Slice, Slices};
-use thresholds::Thresholds;
+use reads::{FactSet, Kinds};
+use slice::Slices;
 
 /// Maximum number of policies in one bundle.
 pub const POLICIES_MAX: usize = 4_096;
@@ -234,14 +233,12 @@ pub struct Bundle {
     by_hash: BTreeMap<[u8; 8], usize>,
     slices: Slices,
     reads: FactSet,
-    /// For each action kind, the attributes that the applicable rules read. Only these attributes
-    /// are part of the cache key.
+    /// For each action kind, the attributes that the applicable rules read.
     reads_by_kind: [FactSet; ActionKind::ALL.len()],
-    thresholds: Thresholds,
     names: Names,
     own: CustomKnowledge,
-    vocabulary: Vocabulary,
-    memo: Memo<PolicyResult>,
+    /// The results by the indices of their matching rules.
+    results: Memo<Arc<PolicyResult>>,
 }
 
 impl Bundle {
@@ -271,33 +268,27 @@ impl Bundle {
     }
 
     fn build(text: &str, checks: Checks) -> Result<Self, Vec<PolicyError>> {
-        let built_in_reads =
-            BUILT_IN.iter().map(|(danger, ..)| FactSet::danger(*danger)).fold(FactSet::NOTHING, FactSet::or);
-        let mut reads_by_kind = [built_in_reads; ActionKind::ALL.len()];
+        let mut reads_by_kind = [FactSet::NOTHING; ActionKind::ALL.len()];
         let mut reads_by_rule = Vec::new();
         let mut facts_by_rule = Vec::new();
         let mut rules = Vec::new();
         let mut forbids = Vec::new();
         let mut has_permit_for_models = false;
-        let mut thresholds = Thresholds::new();
-        let mut slices = Slices::default();
+        let mut slices = Slices::new();
+        let base_start = layer::Layered::of(text).layer.len();
         let names = read::read(text, checks, |statement| {
-            let constraint = statement.policy.action_constraint();
-            for (kind, reads) in ActionKind::ALL.into_iter().zip(&mut reads_by_kind) {
-                if slice::applies(&constraint, kind) {
-                    *reads = reads.or(statement.reads);
-                }
-            }
+            let kinds = Kinds::of(&statement.policy);
+            statement.reads.add_to(&mut reads_by_kind, kinds);
             has_permit_for_models |=
-                statement.policy.effect() == Effect::Permit && slice::applies(&constraint, ActionKind::ModelCall);
+                statement.policy.effect() == Effect::Permit && kinds.contains(ActionKind::ModelCall);
             reads_by_rule.push(statement.reads);
             let mut facts = BTreeSet::new();
             reads::names_in("facts", &statement.json, &mut facts);
             facts_by_rule.push(facts);
-            rules.push(RuleText { is_security_rule: statement.reads.has_findings(), ..statement.rule });
+            rules.push(RuleText { is_security_rule: statement.reads.has_findings(), ..statement.rule.clone() });
             forbids.push(statement.policy.effect() == Effect::Forbid);
-            thresholds.add(&statement.json);
-            slices.add(statement.tool, statement.policy);
+            let is_of_base = statement.range.start >= base_start;
+            slices.add(statement, is_of_base);
         })
         .map_err(|problems| layer::locate_in_layer(text, problems))?;
 
@@ -314,11 +305,9 @@ impl Bundle {
             built_in: RuleText::built_in(),
             slices,
             reads_by_kind,
-            thresholds,
             names,
             own: CustomKnowledge::of(text, checks)?,
-            vocabulary: Vocabulary::new(),
-            memo: Memo::new(),
+            results: Memo::new(),
         })
     }
 
@@ -351,33 +340,33 @@ impl Bundle {
         self.recall(input).0
     }
 
-    /// Like [`Bundle::evaluate`], but also returns whether the result came from the cache.
+    /// Like [`Bundle::evaluate`], but also returns whether every slice's result was cached.
     ///
     /// An untrusted annotation must not loosen the verdict, as it would by adding an effect that a
     /// `permit` requires. An action with such effects is therefore evaluated with and without them,
     /// and the rules that match either way apply.
     fn recall(&self, input: &PolicyInput<'_>) -> (PolicyResult, bool) {
-        let with_hints = self.recall_once(input);
-        if input.analysis.found.hinted.is_empty() {
-            return with_hints;
+        let (mut numbers, mut misses) = self.matching(input);
+        if !input.analysis.found.hinted.is_empty() {
+            let mut analysis = input.analysis.clone();
+            analysis.found.effects.remove(analysis.found.hinted);
+            let (without_hints, more_misses) = self.matching(&PolicyInput { analysis: &analysis, ..*input });
+            numbers.extend(without_hints);
+            misses += more_misses;
         }
+        numbers.sort_unstable();
+        numbers.dedup();
 
-        let mut analysis = input.analysis.clone();
-        analysis.found.effects.remove(analysis.found.hinted);
-        let without_hints = self.recall_once(&PolicyInput { analysis: &analysis, ..*input });
-        let numbers: BTreeSet<u16> =
-            with_hints.0.matches.iter().chain(without_hints.0.matches.iter()).copied().collect();
-        let matches: Arc<[u16]> = numbers.into_iter().collect();
-        let result = compose(self.matched(&matches));
-        (PolicyResult { matches, ..result }, with_hints.1 && without_hints.1)
+        let (result, _) = self.results.get_or(cache_key(&numbers).as_deref(), || Arc::new(self.result_of(&numbers)));
+        (Arc::unwrap_or_clone(result), misses == 0)
     }
 
-    fn recall_once(&self, input: &PolicyInput<'_>) -> (PolicyResult, bool) {
-        let reads = self.reads_by_kind[input.kind as usize];
-        let mut facts = Facts::of(input, &self.names, reads);
-        self.thresholds.round(&mut facts);
-        let key = facts.key();
-        self.memo.get_or(key.as_deref(), || self.compute(&facts, reads, &mut self.slices.of(&facts)))
+    /// Returns the indices of all matching rules, and the number of slices that Cedar evaluated.
+    fn matching(&self, input: &PolicyInput<'_>) -> (Vec<u16>, usize) {
+        let source = FactSource::new(input, &self.names, self.reads_by_kind[input.kind as usize]);
+        let (mut numbers, misses) = self.slices.evaluate(&source);
+        self.add_implied(&source, &mut numbers);
+        (numbers, misses)
     }
 
     /// Returns `true` if the rules in `decided_by` block every call of this tool by this agent.
@@ -389,10 +378,8 @@ impl Bundle {
         let has_no_permit = || {
             let tool = canonical(&action.name);
             let of_server = with_server(&action.name);
-            let slices = self.slices.named(action.kind, [&tool, &of_server, &action.agent, &action.tenant]);
-            let permits =
-                slices.filter(|slice| slice.effect == Effect::Permit).flat_map(|slice| slice.policies.policies());
-            permits.filter_map(|permit| number_of(permit.id())).all(is_steady)
+            let candidates = self.slices.candidates(action.kind, [&tool, &of_server, &action.agent, &action.tenant]);
+            candidates.into_iter().filter(|number| !self.forbids[*number]).all(is_steady)
         };
         decided_by.iter().filter_map(|rule| self.by_hash.get(rule)).any(blocks)
             || (decided_by.contains(&self.default_deny.hash()) && has_no_permit())
@@ -503,47 +490,24 @@ impl Bundle {
         }
     }
 
-    fn compute(&self, facts: &Facts<'_>, reads: FactSet, slices: &mut dyn Iterator<Item = &Slice>) -> PolicyResult {
-        let (request, entities) = self.vocabulary.request(facts, &self.names, reads);
-        let mut numbers = Vec::new();
-        let mut is_permitted = false;
-        for slice in slices {
-            let matching = matching(&request, slice, &entities);
-            is_permitted |= slice.effect == Effect::Permit && !matching.is_empty();
-            numbers.extend(matching);
-        }
-
+    /// Adds the matching implicit rules to `numbers`, the matching rules of the bundle's text.
+    fn add_implied(&self, source: &FactSource<'_>, numbers: &mut Vec<u16>) {
+        let is_permitted = numbers.iter().any(|number| !self.forbids[usize::from(*number)]);
+        let implied =
+            |offset: usize| u16::try_from(self.rules.len() + offset).expect("a bundle has at most POLICIES_MAX rules");
         for (offset, (danger, _)) in self.built_in.iter().enumerate() {
-            if facts.dangers.iter().any(|(found, _)| found == danger) {
-                numbers.push(self.rules.len() + offset);
+            if source.has(*danger) {
+                numbers.push(implied(offset));
             }
         }
-        if !is_permitted && self.needs_permit(facts.kind) {
-            let default_deny = self.rules.len() + self.built_in.len();
+        if !is_permitted && self.needs_permit(source.input.kind) {
+            let default_deny = implied(self.built_in.len());
             numbers.push(default_deny);
         }
-        numbers.sort_unstable();
-        numbers.dedup();
-
-        let narrow = |number: usize| u16::try_from(number).expect("a bundle has at most POLICIES_MAX rules");
-        let matches: Arc<[u16]> = numbers.into_iter().map(narrow).collect();
-        let result = compose(self.matched(&matches));
-        PolicyResult { matches, ..result }
     }
-}
 
-/// Returns the indices of the policies in `slice` that match the request. A forbid that fails to
-/// evaluate is treated as matching.
-fn matching(request: &Request, slice: &Slice, entities: &Entities) -> Vec<usize> {
-    let response = Authorizer::new().is_authorized(request, &slice.policies, entities);
-    let broken = response.diagnostics().errors().filter(|_| slice.effect == Effect::Forbid).map(|error| match error {
-        AuthorizationError::PolicyEvaluationError(error) => error.policy_id(),
-    });
-    response.diagnostics().reason().chain(broken).filter_map(number_of).collect()
-}
-
-/// Returns the index `n` of the policy that Cedar names `policy<n>`.
-fn number_of(id: &PolicyId) -> Option<usize> {
-    let name: &str = id.as_ref();
-    name.strip_prefix("policy")?.parse().ok()
+    /// Builds the result from the sorted indices of all matching rules.
+    fn result_of(&self, numbers: &[u16]) -> PolicyResult {
+        PolicyResult { matches: numbers.into(), ..compose(self.matched(numbers)) }
+    }
 }

@@ -1,17 +1,15 @@
 //! Tests that evaluating an action stays cheap even with a large bundle.
 
-use super::facts::Facts;
-use super::slice::Slice;
+use nethical_analysis::{Analysis, Value};
+
+use super::layer::{Scope, expand};
+use super::tests::{bundle, called};
 use super::{Bundle, PolicyInput};
 
 /// The number of rules in the large bundle that apply to every action.
 const GENERAL: usize = 5;
 /// The number of tools in the large bundle, and the number of rules per tool.
 const OF_A_TOOL: (usize, usize) = (67, 15);
-
-fn facts<'a>(bundle: &Bundle, input: &PolicyInput<'a>) -> Facts<'a> {
-    Facts::of(input, &bundle.names, bundle.reads)
-}
 
 /// Builds a bundle of 1,010 rules, of which only 20 apply to any one action.
 fn large_bundle() -> String {
@@ -38,9 +36,8 @@ fn large_bundle() -> String {
 #[test]
 fn only_twenty_of_a_thousand_rules_are_evaluated_and_results_are_cached() {
     let bundle = Bundle::parse(&large_bundle()).expect("the large bundle parses");
-    let base = PolicyInput { resource_type: "order", resource_id: "a/b/c", ..super::tests::called("tool7", 0) };
-    let asked = |slice: &Slice| slice.policies.num_of_policies();
-    let in_slice: usize = bundle.slices.of(&facts(&bundle, &base)).map(asked).sum();
+    let base = PolicyInput { resource_type: "order", resource_id: "a/b/c", ..called("tool7", 0) };
+    let in_slice = bundle.slices.candidates(base.kind, ["tool7", "tool7", base.agent, base.tenant]).len();
     assert!(bundle.policy_count() >= 1_000 && in_slice <= 20, "{in_slice} of {}", bundle.policy_count());
     for call in 0..100 {
         let id = format!("a/b/c{call}");
@@ -50,4 +47,43 @@ fn only_twenty_of_a_thousand_rules_are_evaluated_and_results_are_cached() {
         assert_eq!((first.1, second.1), (false, true), "call {call}");
         assert_eq!(first.0, second.0);
     }
+}
+
+fn on_default_base(layer: &str) -> Bundle {
+    bundle(&expand(layer, "default", Scope::Cluster).expect("a valid layer"))
+}
+
+/// Returns the number of slices that Cedar evaluates for a call with these arguments.
+fn misses(bundle: &Bundle, input: PolicyInput<'_>, args: &str) -> usize {
+    let analysis = Analysis { args: Value::of(args), ..input.analysis.clone() };
+    bundle.matching(&PolicyInput { analysis: &analysis, ..input }).1
+}
+
+#[test]
+fn changing_arguments_cause_misses_only_in_the_slice_that_reads_them() {
+    let bundle = on_default_base(
+        r#"@id("a") forbid(principal, action, resource == Tool::"book") when { context.args.note like "*x*" };
+        @id("b") forbid(principal, action == Action::"message", resource) when { context.args.note == "y" };
+        @id("c") forbid(principal, action, resource) when { context.args.seats > 9 };"#,
+    );
+    let book = called("book", 0);
+    let find = called("find", 0);
+    assert_eq!(misses(&bundle, book, r#"{"seats": 1}"#), 3);
+    // There are more distinct calls than cache slots.
+    for call in 0..4_096 {
+        let args = format!(r#"{{"seats": 1, "note": "n{call}"}}"#);
+        assert_eq!((misses(&bundle, book, &args), misses(&bundle, find, &args)), (1, 0), "call {call}");
+    }
+}
+
+#[test]
+fn agents_share_a_result_for_arguments_between_two_thresholds() {
+    let bundle = on_default_base(
+        r#"@id("a") forbid(principal in Tenant::"airline", action, resource)
+        when { context.args has seats && context.args.seats > 9 };"#,
+    );
+    let found = [("a", 1), ("b", -8), ("c", 9), ("d", 10), ("e", 500)].map(|(agent, seats)| {
+        misses(&bundle, PolicyInput { agent, ..called("book", 0) }, &format!(r#"{{"seats": {seats}}}"#))
+    });
+    assert_eq!(found, [2, 0, 1, 1, 0]);
 }

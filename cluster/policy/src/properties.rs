@@ -1,17 +1,21 @@
-//! Property tests for bundles. They check that no input causes a panic, and that three
+//! Property tests for bundles. They check that no input causes a panic, and that four
 //! optimisations never change a result: evaluating only the policies that can apply (slicing),
-//! leaving unused attributes blank, and caching.
+//! leaving unused attributes blank, rounding numbers, and caching.
 
 use cedar_policy::{Policy, PolicySet};
 use proptest::prelude::*;
 
 use nethical_analysis::{Effects, Footprint, Value, names};
 
+use super::facts::Facts;
+use super::facts::given::Selected;
+use super::request::Vocabulary;
 use super::tests::{bundle, input};
 use super::*;
 
-const PRINCIPALS: [&str; 6] = [
+const PRINCIPALS: [&str; 7] = [
     "principal",
+    "principal in Agent::\"agent-2\"",
     "principal == Agent::\"agent-1\"",
     "principal in Tenant::\"airline\"",
     "principal in Cohort::\"beta\"",
@@ -32,7 +36,7 @@ const RESOURCES: [&str; 6] = [
     "resource is Tool",
     "resource == Tool::\"till/Book\"",
 ];
-const CONDITIONS: [&str; 41] = [
+const CONDITIONS: [&str; 52] = [
     "true",
     "context.detect.pii",
     "context.category.privacy",
@@ -63,6 +67,17 @@ const CONDITIONS: [&str; 41] = [
     "[\"low\", \"exhausted\"].contains(context.quota.weekly)",
     "context.args.to == \"a\"",
     "context.args.n > 3",
+    "context.args.n == 4 || -2 >= context.args.n",
+    "context.args.n != 7 && context.args.n < 9223372036854775807",
+    "context.args.n + 1 > 7",
+    "context.args.n > context.args.inner.n",
+    "context.args.n_cents <= 350",
+    "context.args.inner.n >= 4",
+    "context.args has m",
+    "context.args has k && context.args.k < 4",
+    "context.facts.n > 3",
+    "context.changes_outside[\"/7\"]",
+    "context.called.book",
     "context.args has m && context.args.m like \"*7\"",
     "context.args.inner.to != \"7\"",
     "context.args.tags.contains(\"b\")",
@@ -76,13 +91,21 @@ const CONDITIONS: [&str; 41] = [
     "resource != Tool::\"Other\"",
 ];
 const VERDICTS: [&str; 5] = ["allow", "restrict", "escalate", "block", "terminate"];
+const FORBID_ANNOTATIONS: [&str; 3] = ["", "@mode(\"observe\") ", "@obligation(\"notify\") "];
 
 fn bundles() -> impl Strategy<Value = String> {
-    let policy =
-        (any::<bool>(), 0..PRINCIPALS.len(), 0..ACTIONS.len(), 0..RESOURCES.len(), 0..CONDITIONS.len(), 0..5usize);
-    proptest::collection::vec(policy, 1..14).prop_map(|policies| {
+    // Half of the constraints are left open, so that several rules often match one action.
+    let scope = |choices: usize| prop_oneof![Just(0usize), 0..choices];
+    let scopes = (scope(PRINCIPALS.len()), scope(ACTIONS.len()), scope(RESOURCES.len()));
+    let annotation = proptest::sample::select(&FORBID_ANNOTATIONS[..]);
+    let policy = (any::<bool>(), scopes, 0..CONDITIONS.len(), 0..5usize, annotation);
+    (proptest::collection::vec(policy, 1..14), proptest::bool::weighted(0.15)).prop_map(|(policies, has_base)| {
         let mut text = String::new();
-        for (number, (permit, principal, action, resource, condition, verdict)) in policies.into_iter().enumerate() {
+        for (number, (permit, scopes, condition, verdict, annotation)) in policies.into_iter().enumerate() {
+            let (principal, action, resource) = scopes;
+            if !permit {
+                text.push_str(annotation);
+            }
             let (effect, verdict) = if permit { ("permit", verdict % 2) } else { ("forbid", 1 + verdict % 4) };
             let principal = PRINCIPALS[principal];
             let action = ACTIONS[action];
@@ -92,26 +115,38 @@ fn bundles() -> impl Strategy<Value = String> {
                 VERDICTS[verdict], CONDITIONS[condition]
             ));
         }
-        text
+        if has_base { layer::expand(&text, "default", layer::Scope::Cluster).expect("a valid layer") } else { text }
     })
 }
 
-/// Returns one slice with all of a bundle's permits and another with all of its forbids. The parser
+/// Returns one set with all of a bundle's permits and another with all of its forbids. The parser
 /// removes the tool from each policy's scope as an optimisation, so this function puts the tool
 /// back.
-fn unsliced(text: &str) -> [Slice; 2] {
-    let empty = |effect| Slice { effect, kinds: [true; ActionKind::ALL.len()], policies: PolicySet::new() };
-    let mut whole = [Effect::Permit, Effect::Forbid].map(empty);
+fn unsliced(text: &str) -> [PolicySet; 2] {
+    let mut whole = [PolicySet::new(), PolicySet::new()];
     let add = |statement: read::Statement| {
         let mut json = statement.policy.to_json().expect("a policy has a JSON form");
         if let Some(tool) = statement.tool {
             json["resource"] = serde_json::json!({ "op": "in", "entity": { "type": "Tool", "id": tool } });
         }
         let policy = Policy::from_json(Some(statement.policy.id().clone()), json).expect("it is a policy");
-        whole[usize::from(policy.effect() == Effect::Forbid)].policies.add(policy).expect("its id is unique");
+        whole[usize::from(policy.effect() == Effect::Forbid)].add(policy).expect("its id is unique");
     };
     read::read(text, Checks::Syntax, add).expect("it was read before");
     whole
+}
+
+/// Evaluates every policy with the exact value of every attribute, and without a cache.
+fn naive(bundle: &Bundle, whole: &[PolicySet; 2], input: &PolicyInput<'_>) -> PolicyResult {
+    let source = FactSource::new(input, &bundle.names, FactSet::EVERYTHING);
+    let facts = Facts::of(&source, FactSet::EVERYTHING, Selected::All);
+    let (request, entities) = Vocabulary::new().request(&facts, &bundle.names, FactSet::EVERYTHING);
+    let [permits, forbids] = whole;
+    let mut numbers = slice::matching(permits, Effect::Permit, &request, &entities);
+    numbers.extend(slice::matching(forbids, Effect::Forbid, &request, &entities));
+    bundle.add_implied(&source, &mut numbers);
+    numbers.sort_unstable();
+    bundle.result_of(&numbers)
 }
 
 /// An owned version of a [`PolicyInput`].
@@ -149,7 +184,7 @@ impl Case {
             recipients,
             amount,
             is_hidden: false,
-            answers: Default::default(),
+            answers: QueriedTools { called: vec![self.name.to_owned()], recipients_from: Vec::new() },
             external: None,
         };
         let status = AgentStatus::ALL[self.status];
@@ -201,10 +236,27 @@ fn cases() -> impl Strategy<Value = Case> {
     let bands = proptest::collection::vec(proptest::sample::select(&QuotaLevel::ALL[..]), 0..5);
     let found = proptest::collection::vec(detection, 0..4);
     let name = text(&["book", "Book", "till/book", "mcp__till__book", "quote\"d", "other"]);
-    let args =
-        text(&["", "{}", r#"{"to": "a", "n": 7}"#, r#"{"to": ["a", "b"], "n": "x", "inner": {"to": 7}}"#, "[", "[1]"]);
-    let context =
-        text(&["{}", r#"{"user": {"id": "agent-1", "groups": ["staff"]}}"#, r#"{"resource.properties": {"to": "a"}}"#]);
+    let args = text(&[
+        "",
+        "{}",
+        r#"{"to": "a", "n": 7}"#,
+        r#"{"to": ["a", "b"], "n": "x", "inner": {"to": 7}}"#,
+        "[",
+        "[1]",
+        r#"{"n": 3, "k": 4, "m": "17", "inner": {"n": 4}}"#,
+        r#"{"n": 4, "k": 3, "m": "8", "inner": {"n": 3}}"#,
+        r#"{"n": 3.5, "k": "x", "m": {}, "inner": 1}"#,
+        r#"{"n": -2, "tags": ["b"], "inner": "{\"n\": 9}"}"#,
+        r#"{"n": 9223372036854775807, "k": 1, "K": 5}"#,
+    ]);
+    let context = text(&[
+        "{}",
+        r#"{"user": {"id": "agent-1", "groups": ["staff"]}}"#,
+        r#"{"resource.properties": {"to": "a"}}"#,
+        r#"{"facts": {"n": 3}}"#,
+        r#"{"facts": {"n": 9}}"#,
+        "[1]",
+    ]);
     (texts, kind, 0..4usize, numbers, found, any::<(bool, bool)>(), bands, (name, args, context)).prop_map(
         |((a, b, c, d, e, f, g), kind, status, numbers, detections, flags, bands, (name, args, context))| Case {
             texts: [a, b, c, d, e, f, g],
@@ -232,9 +284,7 @@ proptest! {
         let whole = unsliced(&text);
         for case in all.iter().chain(&all) {
             let input = case.input();
-            let facts = Facts::of(&input, &bundle.names, FactSet::EVERYTHING);
-            let naive = bundle.compute(&facts, FactSet::EVERYTHING, &mut whole.iter());
-            prop_assert_eq!(bundle.evaluate(&input), naive, "{}\n{:?}", text, input);
+            prop_assert_eq!(bundle.evaluate(&input), naive(&bundle, &whole, &input), "{}\n{:?}", text, input);
         }
     }
 
@@ -267,6 +317,20 @@ proptest! {
         if let Err(error) = Bundle::parse(&text) {
             prop_assert!(error.line >= 1 && error.column >= 1 && !error.message.is_empty());
         }
+    }
+}
+
+#[test]
+fn a_whole_record_includes_the_attributes_that_only_other_slices_name() {
+    let analysis = Analysis { args: Value::of(r#"{"n": 7}"#), ..input().analysis.clone() };
+    let input = PolicyInput { analysis: &analysis, context_json: r#"{"resource.properties": {"n": 7}}"#, ..input() };
+    for record in ["context.args", "context.resource"] {
+        let text = format!(
+            r#"@id("a") forbid(principal, action, resource == Tool::"other") when {{ {record}.n > 3 }};
+            @id("b") permit(principal, action, resource) when {{ {{ all: {record} }}.all.n == 7 }};"#
+        );
+        let bundle = Bundle::compile(&text).expect("it parses");
+        assert_eq!(bundle.evaluate(&input).verdict, Verdict::Allow, "{record}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Determines which *facts* (attributes of an action or its agent) a bundle can read. Evaluation
+//! Determines which *facts* (attributes of an action or its agent) a policy can read. Evaluation
 //! computes only those facts, and uses only those facts as the key for caching its result.
 //!
 //! The analysis walks the JSON form of each policy. An unrecognised expression is assumed to read
@@ -10,11 +10,12 @@
 
 use std::collections::BTreeSet;
 
-use cedar_policy::{Policy, PrincipalConstraint, ResourceConstraint};
+use cedar_policy::{ActionConstraint, EntityUid, Policy, PrincipalConstraint, ResourceConstraint};
 use serde_json::Value;
 
 use nethical_analysis::detect::{self, taxonomy};
 use nethical_analysis::{Danger, Effects};
+use nethical_protocol::action::ActionKind;
 use nethical_protocol::taxonomy::Classification;
 
 /// A record of the context whose attribute names are lists of patterns.
@@ -50,6 +51,35 @@ impl PatternRecord {
     }
 }
 
+/// A set of action kinds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Kinds([bool; ActionKind::ALL.len()]);
+
+impl Kinds {
+    /// Returns the action kinds that a policy applies to.
+    pub(super) fn of(policy: &Policy) -> Self {
+        let constraint = policy.action_constraint();
+        Self(ActionKind::ALL.map(|kind| {
+            let is_kind = |action: &EntityUid| action.id().unescaped() == kind.as_str();
+            match &constraint {
+                ActionConstraint::Any => true,
+                ActionConstraint::Eq(action) => is_kind(action),
+                ActionConstraint::In(actions) => actions.iter().any(is_kind),
+            }
+        }))
+    }
+
+    pub(super) fn contains(self, kind: ActionKind) -> bool {
+        self.0[kind as usize]
+    }
+
+    pub(super) fn add(&mut self, other: Self) {
+        for (own, added) in self.0.iter_mut().zip(other.0) {
+            *own |= added;
+        }
+    }
+}
+
 /// A set of facts, represented as a bit set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct FactSet(u128);
@@ -66,7 +96,7 @@ macro_rules! facts {
 facts! {
     /// The principal's agent, tenant and cohort.
     PRINCIPAL = 0, &[];
-    /// The parent entities of the resource.
+    /// The resource's entity, which is the tool, and its parent entities.
     RESOURCE_ABOVE = 1, &[];
     STATUS = 2, &["agent.status"];
     TIER = 3, &["agent.tier", "agent.tier_level"];
@@ -81,8 +111,7 @@ facts! {
     REGION = 11, &["region"];
     SESSION = 12, &["session"];
     FLAGS = 13, &["automated", "privileged", "sandboxed"];
-    /// The action's name and kind. They are always available, because they determine which policies
-    /// are evaluated.
+    /// The action's name and kind.
     NAME = 14, &["action.name", "action.kind"];
     TOKENS = 15, &["cost.tokens"];
     /// The quota levels (`ok`, `low` or `out`) of the limits that the bundle refers to.
@@ -104,13 +133,21 @@ facts! {
     HOUR = 24, &["time.hour"];
     WEEKDAY = 25, &["time.weekday"];
     DATE = 26, &["time.date"];
-    /// The arguments, properties, directories and domains that the bundle refers to by name.
+    /// The arguments and properties that the bundle refers to by name.
     NAMED = 27, &[];
     /// For each danger that the bundle reads, the target that the danger applies to.
     DANGER_TARGETS = 28, &[];
     /// The categories and OWASP ids of the action's findings. If a policy reads a category or id,
     /// all findings that belong to that category or id must be computed too.
     TAXONOMY = 29, &[];
+    /// The records `context.outside` and `context.changes_outside`.
+    PLACES = 30, &[];
+    /// Every [`PatternRecord`].
+    PATTERNS = 31, &[];
+    /// The records `context.recipients_from` and `context.called`.
+    ANSWERS = 32, &[];
+    /// The principal's tenant and cohort, without its agent.
+    PRINCIPAL_ABOVE = 33, &[];
 }
 
 /// The position of the first bit for detector findings. Each detector has one bit, and the bits for
@@ -165,8 +202,24 @@ impl FactSet {
 
     /// Returns `true` if these facts have the same values for every call of one tool by one agent.
     pub(super) fn are_invariant(self) -> bool {
-        let steady = [Self::RESOURCE, Self::TENANT, Self::COHORT, Self::REGION, Self::NAME];
+        let steady = [Self::PRINCIPAL_ABOVE, Self::RESOURCE, Self::TENANT, Self::COHORT, Self::REGION, Self::NAME];
         !self.any(FactSet(!steady.into_iter().fold(Self::PRINCIPAL, Self::or).0))
+    }
+
+    /// Returns `true` if this set contains an id, a counter or a list of an action's targets.
+    pub(super) fn has_high_cardinality(self) -> bool {
+        let ids = [Self::PRINCIPAL, Self::RESOURCE, Self::SESSION, Self::EPOCH];
+        let targets = [Self::PATHS, Self::HOSTS, Self::PROGRAMS, Self::RECIPIENTS, Self::DANGER_TARGETS];
+        ids.into_iter().chain(targets).any(|facts| self.any(facts))
+    }
+
+    /// Adds these facts to the set of each action kind in `kinds`.
+    pub(super) fn add_to(self, by_kind: &mut [FactSet; ActionKind::ALL.len()], kinds: Kinds) {
+        for (kind, reads) in ActionKind::ALL.into_iter().zip(by_kind) {
+            if kinds.contains(kind) {
+                *reads = reads.or(self);
+            }
+        }
     }
 
     /// Returns `true` if this set contains a danger, a tainted target or a detector's result.
@@ -187,10 +240,14 @@ impl FactSet {
 
     /// Returns the facts that `policy` reads. `json` must be the policy's JSON form.
     pub(super) fn of(policy: &Policy, json: &Value) -> FactSet {
-        let mut reads = Self::NOTHING;
-        if policy.principal_constraint() != PrincipalConstraint::Any {
-            reads = reads.or(Self::PRINCIPAL);
-        }
+        let is_parent = |entity: &EntityUid| entity.type_name().basename() != "Agent";
+        let mut reads = match policy.principal_constraint() {
+            PrincipalConstraint::Any => Self::NOTHING,
+            PrincipalConstraint::In(above) | PrincipalConstraint::IsIn(_, above) if is_parent(&above) => {
+                Self::PRINCIPAL_ABOVE
+            }
+            _ => Self::PRINCIPAL,
+        };
         if !matches!(policy.resource_constraint(), ResourceConstraint::Any | ResourceConstraint::Eq(_)) {
             reads = reads.or(Self::RESOURCE_ABOVE);
         }
@@ -200,7 +257,13 @@ impl FactSet {
     /// Returns the facts that an expression in a policy's JSON form reads.
     pub(super) fn of_expression(expression: &Value) -> FactSet {
         if let Some(path) = path_of(expression) {
-            return if is_named(&path) { Self::NAMED } else { Self::of_path(&path.join(".")) };
+            return match path[..] {
+                ["outside" | "changes_outside", _] => Self::PLACES,
+                ["recipients_from" | "called", _] => Self::ANSWERS,
+                [record, _] if PatternRecord::named(record).is_some() => Self::PATTERNS,
+                _ if is_given(&path) => Self::NAMED,
+                _ => Self::of_path(&path.join(".")),
+            };
         }
         let variable = expression.as_object().filter(|fields| fields.len() == 1).and_then(|fields| fields.get("Var"));
         match variable.map(Value::as_str) {
@@ -248,15 +311,6 @@ fn taxonomy_paths(classification: Classification, finding: FactSet) -> impl Iter
     let category = format!("category.{}", classification.category.as_str());
     let owasp = classification.owasp.map(|id| format!("owasp.{}", id.as_str()));
     std::iter::once(category).chain(owasp).map(move |path| (path, finding.or(FactSet::TAXONOMY)))
-}
-
-/// Returns `true` for an attribute whose name comes from the bundle instead of the fixed schema,
-/// such as `args.to`. These attributes exist only because a policy reads them, so they are always
-/// computed.
-fn is_named(path: &[&str]) -> bool {
-    is_given(path)
-        || matches!(path, ["outside" | "changes_outside" | "recipients_from" | "called", _])
-        || matches!(path, [record, _] if PatternRecord::named(record).is_some())
 }
 
 /// Returns `true` for a caller-supplied attribute that exists only because a policy refers to it,
@@ -313,6 +367,18 @@ pub(super) fn path_of(expression: &Value) -> Option<Vec<&str>> {
     Some(path)
 }
 
+/// If `expression` compares a context attribute with an integer, returns the attribute's path and
+/// the integer.
+pub(super) fn comparison(expression: &Value) -> Option<(Vec<&str>, i64)> {
+    const OPERATORS: [&str; 6] = ["<", "<=", ">", ">=", "==", "!="];
+
+    let only = expression.as_object().filter(|fields| fields.len() == 1)?;
+    let sides = OPERATORS.iter().find_map(|operator| only.get(*operator))?;
+    [("left", "right"), ("right", "left")]
+        .into_iter()
+        .find_map(|(attribute, constant)| Some((path_of(&sides[attribute])?, sides[constant]["Value"].as_i64()?)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -347,7 +413,7 @@ mod tests {
         assert_eq!(when("context.quota.daily == \"exhausted\""), FactSet::QUOTA);
         assert_eq!(when("context.quota[\"a.b\"] == \"exhausted\""), FactSet::QUOTA);
         assert_eq!(when("context.effects.sends && context.time.hour < 9"), FactSet::effect(3).or(FactSet::HOUR));
-        assert_eq!(when("context.args.a.b == 1 && context.outside[\"/srv\"]"), FactSet::NAMED);
+        assert_eq!(when("context.args.a.b == 1 && context.outside[\"/srv\"]"), FactSet::NAMED.or(FactSet::PLACES));
         assert_eq!(when("context.resource has owner.id"), FactSet::NAMED);
         assert_eq!(when("[context] == []"), FactSet::EVERYTHING);
         assert_eq!(when("context.unknown"), FactSet::EVERYTHING);
@@ -355,7 +421,7 @@ mod tests {
         assert_eq!(when("principal in Tenant::\"t\""), FactSet::PRINCIPAL);
         assert_eq!(reads("permit(principal, action, resource == Tool::\"x\");"), FactSet::NOTHING);
         assert_eq!(reads("permit(principal, action, resource in Resource::\"a/b\");"), FactSet::RESOURCE_ABOVE);
-        assert_eq!(reads("permit(principal in Tenant::\"t\", action, resource);"), FactSet::PRINCIPAL);
+        assert_eq!(reads("permit(principal in Tenant::\"t\", action, resource);"), FactSet::PRINCIPAL_ABOVE);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Builds the Cedar request for an action: the principal, action, resource and context, and their
 //! parent entities.
 //!
-//! [`Facts`] contains only the attributes that the bundle reads, and all other attributes are
+//! [`Facts`] contains only the attributes that a slice reads, and all other attributes are
 //! blank. Both the request and the cache key are built from the same facts, so a cached result
 //! depends only on its key.
 
@@ -52,7 +52,7 @@ impl Vocabulary {
         let principal = uid(&self.agent, facts.agent);
         let tool = uid(&self.tool, facts.tool);
         let mut entities = Vec::new();
-        if reads.any(FactSet::PRINCIPAL) {
+        if reads.any(FactSet::PRINCIPAL.or(FactSet::PRINCIPAL_ABOVE)) {
             let mut above = HashSet::from([uid(&self.tenant, facts.tenant)]);
             if !facts.cohort.is_empty() {
                 above.insert(uid(&self.cohort, facts.cohort));
@@ -63,7 +63,7 @@ impl Vocabulary {
         // as a parent entity, so that both names match.
         let mut above = HashSet::new();
         if facts.tool_of_server != facts.tool {
-            above.insert(uid(&self.tool, &facts.tool_of_server));
+            above.insert(uid(&self.tool, facts.tool_of_server));
         }
         if reads.any(FactSet::RESOURCE_ABOVE) && !facts.resource_type.is_empty() {
             let name = format!("{}/{}", facts.resource_type, facts.resource_id);
@@ -101,29 +101,32 @@ fn context(facts: &Facts<'_>, names: &Names, reads: FactSet) -> Pairs {
         let bands = names.limits.iter().zip(&facts.bands).map(|(limit, band)| (limit.clone(), text(band.as_str())));
         pairs.insert("quota".to_owned(), record(bands));
     }
-    let places = [("outside", &names.places, &facts.outside), ("changes_outside", &names.kept, &facts.changes_outside)];
-    for (name, places, outside) in places.into_iter().filter(|(_, places, _)| !places.is_empty()) {
+    let places = [("outside", &names.places, facts.outside), ("changes_outside", &names.kept, facts.changes_outside)];
+    for (name, places, outside) in places.into_iter().filter(|(.., outside)| !outside.is_empty()) {
         let flag = |(place, outside): (&String, &bool)| (place.clone(), RestrictedExpression::new_bool(*outside));
         pairs.insert(name.to_owned(), record(places.iter().zip(outside).map(flag)));
     }
     for kind in PatternRecord::ALL {
-        let lists = names.patterns.iter().zip(&facts.matches).filter(|(list, _)| list.record == kind);
+        let lists = names.patterns.iter().zip(facts.matches).filter(|(list, _)| list.record == kind);
         let flags: Pairs =
             lists.map(|(list, holds)| (list.text.clone(), RestrictedExpression::new_bool(*holds))).collect();
         if !flags.is_empty() {
             pairs.insert(kind.name().to_owned(), record(flags));
         }
     }
-    let QueriedTools { recipients_from, called } = &names.questions;
-    for (name, asked, holds) in [
-        ("recipients_from", recipients_from, &facts.answers.recipients_from),
-        ("called", called, &facts.answers.called),
-    ] {
-        if !asked.is_empty() {
-            pairs.insert(
-                name.to_owned(),
-                record(asked.iter().map(|tool| (tool.clone(), RestrictedExpression::new_bool(holds.contains(tool))))),
-            );
+    if let Some(answers) = facts.answers {
+        let QueriedTools { recipients_from, called } = &names.questions;
+        for (name, asked, holds) in
+            [("recipients_from", recipients_from, &answers.recipients_from), ("called", called, &answers.called)]
+        {
+            if !asked.is_empty() {
+                pairs.insert(
+                    name.to_owned(),
+                    record(
+                        asked.iter().map(|tool| (tool.clone(), RestrictedExpression::new_bool(holds.contains(tool)))),
+                    ),
+                );
+            }
         }
     }
     given(facts, names, reads, &mut pairs);

@@ -1,4 +1,4 @@
-//! Rounds an action's numeric attributes down to the thresholds used in a bundle, which improves
+//! Rounds an action's numeric attributes down to the thresholds used in a slice, which improves
 //! the cache hit rate.
 //!
 //! Amounts and sizes differ from action to action, but most bundles only compare them with
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::facts::Facts;
-use super::reads::{FactSet, children, path_of};
+use super::reads::{FactSet, children, comparison, path_of};
 
 /// The numeric attributes that can be rounded, with their paths in the context.
 const NUMBERS: [(FactSet, [&str; 2]); 6] = [
@@ -22,7 +22,6 @@ const NUMBERS: [(FactSet, [&str; 2]); 6] = [
     (FactSet::RISK, ["agent", "risk"]),
     (FactSet::DETECTOR_SCORE, ["detector", "score"]),
 ];
-const COMPARISONS: [&str; 6] = ["<", "<=", ">", ">=", "==", "!="];
 
 /// For each numeric attribute, the values at which the result of an evaluation can change.
 #[derive(Debug)]
@@ -40,13 +39,28 @@ impl Thresholds {
         Self { steps: Default::default(), exact: FactSet::NOTHING }
     }
 
-    /// Adds the thresholds that a policy uses. `policy` is the policy's JSON form.
-    pub(super) fn add(&mut self, policy: &Value) {
-        self.search(&policy["conditions"]);
+    /// Returns the thresholds that a policy uses. `policy` is the policy's JSON form.
+    pub(super) fn of(policy: &Value) -> Self {
+        let mut thresholds = Self::new();
+        thresholds.search(&policy["conditions"]);
+        thresholds
+    }
+
+    /// Adds the thresholds of other policies.
+    pub(super) fn merge(&mut self, other: Self) {
+        self.exact = self.exact.or(other.exact);
+        for (steps, added) in self.steps.iter_mut().zip(other.steps) {
+            steps.extend(added);
+        }
+    }
+
+    /// Returns `true` if any numeric attribute must not be rounded.
+    pub(super) fn has_exact(&self) -> bool {
+        NUMBERS.iter().any(|(fact, _)| self.exact.any(*fact))
     }
 
     fn search(&mut self, expression: &Value) {
-        if let Some((number, constant)) = comparison(expression) {
+        if let Some((number, constant)) = threshold(expression) {
             self.steps[number].extend([constant, constant.saturating_add(1)]);
         } else if path_of(expression).is_some() || expression.get("Var").is_some() {
             self.exact = self.exact.or(FactSet::of_expression(expression));
@@ -78,11 +92,7 @@ impl Thresholds {
 
 /// If `expression` compares a numeric attribute with a constant, returns the attribute's index in
 /// [`NUMBERS`] and the constant.
-fn comparison(expression: &Value) -> Option<(usize, u64)> {
-    let only = expression.as_object().filter(|fields| fields.len() == 1)?;
-    let sides = COMPARISONS.iter().find_map(|operator| only.get(*operator))?;
-    [("left", "right"), ("right", "left")].into_iter().find_map(|(number, constant)| {
-        let path = path_of(&sides[number])?;
-        Some((NUMBERS.iter().position(|(_, known)| path == known)?, sides[constant]["Value"].as_u64()?))
-    })
+fn threshold(expression: &Value) -> Option<(usize, u64)> {
+    let (path, constant) = comparison(expression)?;
+    Some((NUMBERS.iter().position(|(_, known)| path == known)?, u64::try_from(constant).ok()?))
 }

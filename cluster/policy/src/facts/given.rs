@@ -15,6 +15,7 @@
 
 mod infer;
 mod person;
+mod selection;
 
 #[cfg(test)]
 mod tests;
@@ -30,6 +31,7 @@ use crate::facts::cedar::{Pairs, record, text, texts};
 
 pub use infer::{ATTRIBUTES_MAX, DEPTH_MAX, TypeConflict, Uses};
 pub use person::RequestProperties;
+pub use selection::{Selected, Selection};
 
 /// Suffix that a policy appends to an argument name to read the value in hundredths. For example,
 /// `price_cents` is `price` times 100.
@@ -137,18 +139,28 @@ impl AttributeShape {
 
     /// Converts a value to this attribute's type. A null value is treated as missing.
     pub fn read(&self, value: Option<&Value<'_>>) -> Fact {
+        self.read_selected(value, Selected::All)
+    }
+
+    /// Like [`AttributeShape::read`], but skips or rounds nested attributes as far as `selected`
+    /// allows. Types and size limits still follow from the whole bundle.
+    pub fn read_selected(&self, value: Option<&Value<'_>>, selected: Selected<'_>) -> Fact {
         match value.unwrap_or(&Value::Null) {
             Value::Null if self.is_optional => Fact::Absent,
             Value::Null => self.blank(),
             value if self.inner.is_empty() => plain(self.kind.unwrap_or(Kind::Text), value),
             value if is_too_wide(value, self.inner.len()) => Fact::Unread,
             value @ Value::Map(_) => {
-                Fact::Record(self.inner.iter().map(|(name, named)| named.read_field(value, name)).collect())
+                let facts = self.inner.iter().map(|(name, named)| match selected.under(name) {
+                    Some(part) => part.round(named.read_field(value, name, part)),
+                    None => Fact::Absent,
+                });
+                Fact::Record(facts.collect())
             }
             // The value may be a string that contains a JSON object. The recursion terminates,
             // because the decoded value is a map, which the previous match arm handles.
             value => match value.inside() {
-                Some(inside @ Value::Map(_)) => self.read(Some(&inside)),
+                Some(inside @ Value::Map(_)) => self.read_selected(Some(&inside), selected),
                 _ => Fact::Unread,
             },
         }
@@ -157,7 +169,7 @@ impl AttributeShape {
     /// Reads the attribute from the field `name` of a map. If a field such as `price_cents` is
     /// missing, its value is computed as 100 times `price`. The result is [`Fact::Unread`] if
     /// `price` has more than two decimal places.
-    fn read_field(&self, value: &Value<'_>, name: &str) -> Fact {
+    fn read_field(&self, value: &Value<'_>, name: &str, selected: Selected<'_>) -> Fact {
         let given = field(value, name);
         let in_units = name.strip_suffix(CENTS).filter(|_| given.is_none());
         if is_ambiguous(value, in_units.unwrap_or(name)) {
@@ -165,7 +177,7 @@ impl AttributeShape {
         }
         let whole = name.strip_suffix(CENTS).filter(|_| given.is_none() && self.kind == Some(Kind::Number));
         match whole.and_then(|whole| field(value, whole)).filter(|value| **value != Value::Null) {
-            None => self.read(given),
+            None => self.read_selected(given, selected),
             Some(Value::Number(digits)) => amounts::cents(digits).map_or(Fact::Unread, Fact::Number),
             Some(other) => other.text().and_then(amounts::parse_cents).map_or(Fact::Unread, Fact::Number),
         }
