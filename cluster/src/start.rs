@@ -29,7 +29,7 @@ use crate::auth::{admin_keys, issuer_keys};
 use crate::control::{compact, sync};
 use crate::decide::ring_keys::KekStore;
 use crate::erasure::close;
-use crate::membership::supervise::{RoundState, round};
+use crate::membership::supervise::{RoundState, pinned_segments_max, round};
 use crate::membership::voters::ReconfiguringGroups;
 use crate::membership::{bootstrap_record, clock_probes, rebalance, removal};
 use crate::notifications::{health, notices};
@@ -262,10 +262,13 @@ async fn supervise_replicas(starter: Arc<Starter>) {
     loop {
         starter.handles.env.clock.tick(ROUND).await;
         let mut handed_over = false;
-        for group in starter.handles.replicas.replicas() {
+        let groups = starter.handles.replicas.replicas();
+        let pinned_max = pinned_segments_max(groups.iter().map(|group| group.snapshot_bytes()).sum());
+        for group in groups {
             round(
                 &starter.handles.membership,
                 &group,
+                pinned_max,
                 &changing,
                 memories.entry(group.id()).or_default(),
                 &mut handed_over,

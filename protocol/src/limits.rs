@@ -341,13 +341,15 @@ pub const REVOCATION_BOUND_MS: u64 = 10_000;
 
 /// Size of a write-ahead log (WAL) segment.
 pub const WAL_SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
-/// Maximum number of WAL segments that an idle partition can pin. A partition pins a segment, which
-/// prevents its deletion, while it still needs entries from that segment. Beyond this limit, the
-/// partition must take a snapshot.
-pub const WAL_PINNED_SEGMENTS_MAX: u64 = 4;
-/// Number of bytes that a partition writes to its Raft log between snapshots. If the last snapshot
-/// was larger than this value, the snapshot's size is used instead. A partition that exceeds
-/// [`WAL_PINNED_SEGMENTS_MAX`] takes a snapshot earlier.
+/// Number of WAL segments that a partition can pin before it must take a snapshot, if the node's
+/// snapshots are small. A partition pins a segment, which prevents its reuse, while it still needs
+/// entries from that segment.
+pub const WAL_PINNED_SEGMENTS_MIN: u64 = 4;
+/// Like [`WAL_PINNED_SEGMENTS_MIN`], but for a node with large snapshots. It bounds the WAL's disk
+/// space, and the entries that a restart replays.
+pub const WAL_PINNED_SEGMENTS_MAX: u64 = 32;
+/// Number of bytes that a partition with a small snapshot writes to its Raft log between snapshots.
+/// A partition that pins too many WAL segments takes a snapshot earlier.
 pub const SNAPSHOT_LOG_BYTES: u64 = 16 * 1024 * 1024;
 /// Size of the chunks in which a snapshot is transferred.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;

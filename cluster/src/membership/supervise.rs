@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nethical_protocol::ids::GroupId;
-use nethical_protocol::limits::{SNAPSHOT_LOG_BYTES, WAL_PINNED_SEGMENTS_MAX};
+use nethical_protocol::limits::{
+    SNAPSHOT_LOG_BYTES, WAL_PINNED_SEGMENTS_MAX, WAL_PINNED_SEGMENTS_MIN, WAL_SEGMENT_BYTES,
+};
 use nethical_protocol::version::ClusterVersion;
 use nethical_protocol::{buggify, probe};
 use nethical_raft::group::{Group, Progress};
@@ -26,9 +28,13 @@ const KEPT_ENTRIES: u64 = 256;
 /// `SNAPSHOT_LOG_BYTES`. Its log grows slowly, and its last snapshot may contain keys and personal
 /// data that have since been cleared.
 const CONTROL_SNAPSHOT_ENTRIES: u64 = 256;
-/// Maximum number of WAL segments (128 MiB in total) that a Raft group retains because their
+/// Number of WAL segments beyond [`pinned_segments_max`] that a Raft group retains because their
 /// entries have not been backed up yet.
-const BACKUP_SEGMENTS_MAX: u64 = 8;
+const BACKUP_SEGMENTS: u64 = 4;
+const _: () = assert!(WAL_PINNED_SEGMENTS_MAX + BACKUP_SEGMENTS < HELD_SEGMENTS_MAX);
+/// The log grows to this multiple of a snapshot's size before the next snapshot is taken (Ongaro,
+/// "Consensus: Bridging Theory and Practice", 5.1.2).
+const EXPANSION_FACTOR: u64 = 4;
 
 /// State of one group that is carried from one maintenance round to the next.
 #[derive(Default, Clone, Copy)]
@@ -37,9 +43,17 @@ pub(crate) struct RoundState {
     leadership: LeadershipRound,
 }
 
+/// Returns the number of WAL segments that a group may pin, given the total size of the node's snapshots.
+/// The total counts because recycling a segment can require a snapshot of every group.
+pub(crate) fn pinned_segments_max(snapshots_bytes: u64) -> u64 {
+    let segments = EXPANSION_FACTOR * snapshots_bytes / WAL_SEGMENT_BYTES;
+    (WAL_PINNED_SEGMENTS_MIN + segments).min(WAL_PINNED_SEGMENTS_MAX)
+}
+
 pub(crate) async fn round(
     membership: &Arc<Membership>,
     group: &Group,
+    pinned_max: u64,
     changing: &ReconfiguringGroups,
     memory: &mut RoundState,
     handed_over: &mut bool,
@@ -47,8 +61,7 @@ pub(crate) async fn round(
     let now = membership.env.clock.now();
     let progress = group.progress();
     membership.replicas.record_acknowledged(group.id(), &progress);
-    let pinned_max = probe::knob("snapshot.pinned-segments", WAL_PINNED_SEGMENTS_MAX);
-    let pins = group.log().pinned_segments() > pinned_max;
+    let pins = group.log().pinned_segments() > probe::knob("snapshot.pinned-segments", pinned_max);
     let new_bytes = group.log().bytes_after(progress.snapshot);
     // After an upgrade, a snapshot allows the next release to drop the previous version's rules.
     let version = membership.replicas.version(group.id());
@@ -67,7 +80,8 @@ pub(crate) async fn round(
     // Normally, some entries stay in the log even though a snapshot covers them. If the group pins
     // too many WAL segments, purge those entries too. Otherwise, a group with little traffic would
     // keep its oldest entries forever, and the node could not delete any WAL segment.
-    let needed_after = learners_matched(membership, group).into_iter().chain(backed_up(membership, group)).min();
+    let needed_after =
+        learners_matched(membership, group).into_iter().chain(backed_up(membership, group, pinned_max)).min();
     let mut keep = if pins { 0 } else { probe::knob("snapshot.keep-entries", KEPT_ENTRIES) };
     // After an upgrade, an empty replica must get the snapshot, because a later release may not support the
     // version of the first entries.
@@ -90,12 +104,12 @@ pub(crate) async fn round(
 /// from before that snapshot. These are not counted, because a new snapshot would leave just as
 /// many behind.
 ///
-/// The log must have grown by at least the size of the last snapshot. This way, snapshots never
-/// cause more disk writes than the log itself (Ongaro, "Consensus: Bridging Theory and Practice",
-/// 5.1.2). The size condition is waived if `pins` is set, which means that the group's entries
+/// The log must have grown by [`EXPANSION_FACTOR`] times the size of the last snapshot.
+/// The size condition is waived if `pins` is set, which means that the group's entries
 /// prevent too many WAL segments from being recycled.
 fn needs_snapshot(group: GroupId, progress: &Progress, new_bytes: u64, snapshot_bytes: u64, pins: bool) -> bool {
-    let is_large = new_bytes > probe::knob("snapshot.log-bytes", SNAPSHOT_LOG_BYTES.max(snapshot_bytes));
+    let is_large =
+        new_bytes > probe::knob("snapshot.log-bytes", SNAPSHOT_LOG_BYTES.max(EXPANSION_FACTOR * snapshot_bytes));
     let is_long = group == GroupId::CONTROL && progress.applied > progress.snapshot + CONTROL_SNAPSHOT_ENTRIES;
     progress.applied > progress.snapshot && (is_large || (is_long && new_bytes > snapshot_bytes) || pins)
 }
@@ -116,9 +130,9 @@ fn learners_matched(membership: &Membership, group: &Group) -> Option<u64> {
 ///
 /// If the backup's object store is unavailable for a long time, the leader stops keeping entries,
 /// and the backup later resumes from a snapshot.
-fn backed_up(membership: &Membership, group: &Group) -> Option<u64> {
+fn backed_up(membership: &Membership, group: &Group, pinned_max: u64) -> Option<u64> {
     let index = membership.replicas.backup.progress(group.id())?.index;
-    (index > 0 && group.log().pinned_segments() < BACKUP_SEGMENTS_MAX).then_some(index)
+    (index > 0 && group.log().pinned_segments() < pinned_max + BACKUP_SEGMENTS).then_some(index)
 }
 
 #[cfg(test)]
@@ -140,8 +154,14 @@ mod tests {
     fn a_snapshot_waits_until_the_log_outgrows_the_last_one_unless_segments_are_pinned() {
         let progress = Progress { applied: 301, snapshot: 300, ..Progress::default() };
         let size = 3 * SNAPSHOT_LOG_BYTES;
-        assert!(!needs_snapshot(GroupId(2), &progress, size, size, false));
-        assert!(needs_snapshot(GroupId(2), &progress, size + 1, size, false));
+        assert!(!needs_snapshot(GroupId(2), &progress, 4 * size, size, false));
+        assert!(needs_snapshot(GroupId(2), &progress, 4 * size + 1, size, false));
         assert!(needs_snapshot(GroupId(2), &progress, size, size, true));
+    }
+
+    #[test]
+    fn larger_snapshots_allow_more_pinned_segments_up_to_a_bound() {
+        let segments = [0, 1, 48, 1_024].map(|mebibytes: u64| pinned_segments_max(mebibytes * 1024 * 1024));
+        assert_eq!(segments, [4, 4, 16, 32]);
     }
 }
