@@ -12,7 +12,7 @@
 //! share that capacity ([`crate::share`]). The `ledger::review` module checks actions against
 //! approvals.
 
-use std::collections::BTreeSet;
+use imbl::OrdSet;
 
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::ids::{KeyedId, Slot};
@@ -113,9 +113,9 @@ impl TenantOwned<Approval> for ApprovalKey {
 pub struct Approvals {
     known: FairMap<ApprovalKey, Approval>,
     /// The requester and leaf index of each approval.
-    by_requester: BTreeSet<(Requester, u64)>,
+    by_requester: OrdSet<(Requester, u64)>,
     /// The agent, digest and leaf index of each approval.
-    by_digest: BTreeSet<(AgentKey, KeyedId, u64)>,
+    by_digest: OrdSet<(AgentKey, KeyedId, u64)>,
     by_agent: Counts<AgentKey>,
 }
 

@@ -29,6 +29,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use imbl::{OrdMap, OrdSet};
+
 use nethical_protocol::ids::{GroupId, KeyedId, Slot};
 use nethical_protocol::limits::{
     CLIENT_RETRY_MS_MAX, HOLD_REQUESTS_REMEMBERED_MAX, IDEMPOTENCY_ENTRIES_MAX, IDEMPOTENCY_WINDOW_MS,
@@ -101,22 +103,22 @@ pub struct Record {
 pub(crate) struct TenantRequests {
     /// Issue time of the most recent request that was evicted because the table was full.
     pub(crate) low_water_ms: u64,
-    pub(crate) records: BTreeMap<KeyedId, Record>,
+    pub(crate) records: OrdMap<KeyedId, Record>,
     /// Index of `records` by age.
-    by_age: BTreeSet<(u64, KeyedId)>,
+    by_age: OrdSet<(u64, KeyedId)>,
 }
 
 impl TenantRequests {
     /// Rebuilds a tenant's table from the records in a snapshot.
-    pub(crate) fn new(low_water_ms: u64, records: BTreeMap<KeyedId, Record>) -> Self {
-        // `collect` sorts the entries once and builds the set in bulk, which is faster than
-        // inserting up to 250,000 entries one at a time.
-        let by_age = records.iter().map(|(id, record)| (record.issued_at_ms, *id)).collect();
-        Self { low_water_ms, records, by_age }
+    pub(crate) fn new(low_water_ms: u64, records: OrdMap<KeyedId, Record>) -> Self {
+        // A set is built in bulk from sorted entries, which is faster than inserting them one at a time.
+        let mut by_age: Vec<(u64, KeyedId)> = records.iter().map(|(id, record)| (record.issued_at_ms, *id)).collect();
+        by_age.sort_unstable();
+        Self { low_water_ms, records, by_age: by_age.into_iter().collect() }
     }
 
     fn oldest(&self) -> Option<u64> {
-        self.by_age.first().map(|(issued_at_ms, _)| *issued_at_ms)
+        self.by_age.get_min().map(|(issued_at_ms, _)| *issued_at_ms)
     }
 
     /// Adds or replaces a record. Returns `true` if the id was not in the table.
@@ -130,9 +132,9 @@ impl TenantRequests {
     }
 
     /// Removes and returns the records of the hash slots for which `is_moved` returns `true`.
-    fn take(&mut self, is_moved: impl Fn(Slot) -> bool) -> BTreeMap<KeyedId, Record> {
+    fn take(&mut self, is_moved: impl Fn(Slot) -> bool) -> OrdMap<KeyedId, Record> {
         let moved = self.records.iter().filter(|(_, record)| record.slot.is_some_and(&is_moved));
-        let moved: BTreeMap<KeyedId, Record> = moved.map(|(id, record)| (*id, *record)).collect();
+        let moved: OrdMap<KeyedId, Record> = moved.map(|(id, record)| (*id, *record)).collect();
         for (id, record) in &moved {
             self.records.remove(id);
             self.by_age.remove(&(record.issued_at_ms, *id));
@@ -141,7 +143,7 @@ impl TenantRequests {
     }
 
     fn evict_oldest(&mut self) {
-        if let Some((_, id)) = self.by_age.pop_first() {
+        if let Some((_, id)) = self.by_age.remove_min() {
             self.records.remove(&id);
         }
     }
@@ -226,7 +228,7 @@ impl Dedup {
         let mut tenants = BTreeMap::new();
         for tenant in self.tenants.keys().copied().collect::<Vec<_>>() {
             let (low_water_ms, mut moved) = self.change(tenant, |memory| (memory.low_water_ms, memory.take(&is_moved)));
-            for record in moved.values_mut() {
+            for (_, record) in &mut moved {
                 record.group.get_or_insert(own);
                 self.shares.remove(tenant);
             }

@@ -12,8 +12,10 @@
 //! entry are applied, the `expire` module removes the holds, reservations and approvals whose
 //! expiry time has passed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
+
+use imbl::OrdSet;
 
 use nethical_protocol::control::Placement;
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
@@ -120,7 +122,10 @@ pub enum ExpiredKindV1 {
 ///
 /// The ledger uses about 760 B per agent, 110 B per counter (up to 600 B for a rolling window) and
 /// 100 B per deduplication record. Tenants share the capacity of each of these tables
-/// ([`crate::share`]). Cloning a ledger copies all of its state.
+/// ([`crate::share`]).
+///
+/// The large tables are persistent B-trees, which clones share copy-on-write. A snapshot therefore
+/// clones the ledger under its lock, and encodes the clone after releasing the lock.
 #[derive(Debug, Clone)]
 pub struct Ledger {
     pub(crate) group: u32,
@@ -167,7 +172,7 @@ pub struct Ledger {
     /// Expiry timers, ordered by log time. This index is derived from the holds in `agents` and
     /// `holds`, from `reservations` and from `approvals`. Those tables are bounded, so the index is
     /// bounded too.
-    timers: BTreeSet<(u64, Timer)>,
+    timers: OrdSet<(u64, Timer)>,
     /// Set from the time a snapshot is restored until the next entry is applied. This flag is read
     /// only when a test has enabled the injected bug `double-apply`.
     pub is_behind_snapshot: bool,
@@ -210,7 +215,7 @@ impl Ledger {
             ownership: Ownership::default(),
             lapsed: Vec::new(),
             version: ClusterVersion::FIRST,
-            timers: BTreeSet::new(),
+            timers: OrdSet::new(),
             is_behind_snapshot: false,
         }
     }

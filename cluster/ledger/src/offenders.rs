@@ -133,7 +133,7 @@ impl OffenderTable {
 
     /// Lifts the automatic holds on a user or session for all agents of a tenant.
     pub fn release(&mut self, tenant: KeyedId, id: KeyedId) {
-        for (requester, offender) in self.entries.range_mut(..) {
+        for (requester, offender) in self.entries.iter_mut() {
             if requester.agent.tenant == tenant && requester.id == id {
                 offender.set_hold(None);
             }

@@ -14,6 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use imbl::OrdMap;
+
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::SESSION_IDLE_S;
@@ -92,12 +94,12 @@ impl SessionEntry {
 /// All sessions of a partition that have any state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SessionTable {
-    entries: BTreeMap<SessionKey, SessionEntry>,
+    entries: OrdMap<SessionKey, SessionEntry>,
     /// Total size of `entries`.
     bytes: usize,
     /// The last session that [`SessionTable::sweep`] visited.
     pub swept_to: Option<SessionKey>,
-    pub tombstones: Tombstones,
+    pub tombstones: Arc<Tombstones>,
 }
 
 impl SessionTable {
@@ -173,14 +175,20 @@ impl SessionTable {
 
     /// Visits the next `count` sessions in round-robin order, and deletes those that have expired.
     pub fn sweep(&mut self, now_ns: u64, count: usize) {
-        self.tombstones.expire(now_ns);
-        for _ in 0..count {
-            let after = self.swept_to.take().map_or(Bound::Unbounded, Bound::Excluded);
-            let Some((&key, entry)) = self.entries.range((after, Bound::Unbounded)).next() else { return };
+        if self.tombstones.has_expired(now_ns) {
+            Arc::make_mut(&mut self.tombstones).expire(now_ns);
+        }
+
+        let after = self.swept_to.take().map_or(Bound::Unbounded, Bound::Excluded);
+        let mut expired = Vec::new();
+        for (seen, (key, entry)) in (1..=count).zip(self.entries.range::<_, SessionKey>((after, Bound::Unbounded))) {
             if entry.expiry_ns() <= now_ns {
-                self.remove(&key);
+                expired.push(*key);
             }
-            self.swept_to = Some(key);
+            self.swept_to = (seen == count).then_some(*key);
+        }
+        for key in expired {
+            self.remove(&key);
         }
     }
 
@@ -202,7 +210,7 @@ impl SessionTable {
             && let Some(key) = keys.pop()
             && let Some(entry) = self.remove(&key)
         {
-            self.tombstones.insert(&key, entry.expiry_ns());
+            Arc::make_mut(&mut self.tombstones).insert(&key, entry.expiry_ns());
         }
     }
 
@@ -213,9 +221,10 @@ impl SessionTable {
 
     /// Removes and returns the sessions and tombstones of the agents that `is_moved` selects.
     pub fn split_off(&mut self, is_moved: impl Fn(&AgentKey) -> bool) -> Self {
-        let mut part = Self { tombstones: self.tombstones.split_off(&is_moved), ..Self::default() };
+        let tombstones = Arc::new(Arc::make_mut(&mut self.tombstones).split_off(&is_moved));
+        let mut part = Self { tombstones, ..Self::default() };
         let mut after = Bound::Unbounded;
-        while let Some((&key, _)) = self.entries.range((after, Bound::Unbounded)).next() {
+        while let Some((&key, _)) = self.entries.range::<_, SessionKey>((after, Bound::Unbounded)).next() {
             if !is_moved(&key.agent) {
                 // Skip the agent's other sessions, because erasing a tenant calls this for each agent.
                 after = Bound::Excluded(SessionKey { id: KeyedId([u8::MAX; 16]), ..key });
@@ -228,7 +237,7 @@ impl SessionTable {
 
     /// Adds the sessions of another partition, even if they exceed the capacity.
     pub fn absorb(&mut self, part: Self) {
-        self.tombstones.absorb(part.tombstones);
+        Arc::make_mut(&mut self.tombstones).absorb(Arc::unwrap_or_clone(part.tombstones));
         for (key, entry) in part.entries {
             self.insert(key, SessionEntry { taint: Arc::new(entry.taint.moved()), ..entry });
         }
@@ -236,7 +245,7 @@ impl SessionTable {
 
     /// Clamps the times of use after log time has been set back to `now_ns`.
     pub fn rewind(&mut self, now_ns: u64) {
-        for entry in self.entries.values_mut() {
+        for (_, entry) in &mut self.entries {
             entry.used_ns = entry.used_ns.min(now_ns);
         }
     }

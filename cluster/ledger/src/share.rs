@@ -13,7 +13,9 @@
 //! Both rules depend only on the current permit counts, so they need no clock and no history.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Bound, Deref, RangeBounds};
+use std::ops::{Bound, Deref};
+
+use imbl::OrdMap;
 
 use nethical_protocol::ids::KeyedId;
 
@@ -126,28 +128,28 @@ pub trait TenantOwned<V>: Ord {
 }
 
 /// A map that counts its items per tenant, so that tenants can share its capacity fairly. It
-/// dereferences to a `BTreeMap` for reading.
+/// dereferences to an [`OrdMap`] for reading. Clones share their items copy-on-write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FairMap<K, V> {
-    items: BTreeMap<K, V>,
+pub struct FairMap<K: Ord, V> {
+    items: OrdMap<K, V>,
     shares: Shares,
 }
 
-impl<K, V> Default for FairMap<K, V> {
+impl<K: Ord, V> Default for FairMap<K, V> {
     fn default() -> Self {
-        Self { items: BTreeMap::new(), shares: Shares::default() }
+        Self { items: OrdMap::new(), shares: Shares::default() }
     }
 }
 
-impl<K, V> Deref for FairMap<K, V> {
-    type Target = BTreeMap<K, V>;
+impl<K: Ord, V> Deref for FairMap<K, V> {
+    type Target = OrdMap<K, V>;
 
-    fn deref(&self) -> &BTreeMap<K, V> {
+    fn deref(&self) -> &OrdMap<K, V> {
         &self.items
     }
 }
 
-impl<K: TenantOwned<V>, V> FairMap<K, V> {
+impl<K: TenantOwned<V> + Clone, V: Clone> FairMap<K, V> {
     /// Returns the number of permits that each tenant holds.
     pub fn tenants(&self) -> &Shares {
         &self.shares
@@ -176,7 +178,7 @@ impl<K: TenantOwned<V>, V> FairMap<K, V> {
     where
         K: Copy,
     {
-        let keys: Vec<K> = self.items.range(first..).map(|(key, _)| *key).take_while(fits).collect();
+        let keys: Vec<K> = self.items.range::<_, K>(first..).map(|(key, _)| *key).take_while(fits).collect();
         keys.into_iter().filter_map(|key| Some((key, self.remove(&key)?))).collect()
     }
 
@@ -195,9 +197,9 @@ impl<K: TenantOwned<V>, V> FairMap<K, V> {
         })
     }
 
-    /// Iterates mutably over the items in a range of keys.
-    pub fn range_mut(&mut self, range: impl RangeBounds<K>) -> impl Iterator<Item = (&K, &mut V)> {
-        self.items.range_mut(range)
+    /// Iterates mutably over all items.
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
+        self.items.iter_mut()
     }
 
     /// Visits up to `count` items that follow the key `after`, and removes the obsolete ones.
@@ -210,7 +212,7 @@ impl<K: TenantOwned<V>, V> FairMap<K, V> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut last = None;
         let mut obsolete = Vec::new();
-        for (seen, (key, value)) in (1..=count).zip(self.items.range::<K, _>((from, Bound::Unbounded))) {
+        for (seen, (key, value)) in (1..=count).zip(self.items.range::<_, K>((from, Bound::Unbounded))) {
             if is_obsolete(key, value, &self.shares) {
                 obsolete.push(*key);
             }
@@ -224,13 +226,13 @@ impl<K: TenantOwned<V>, V> FairMap<K, V> {
 
     /// Iterates mutably over all values.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
-        self.items.values_mut()
+        self.items.iter_mut().map(|(_, value)| value)
     }
 }
 
-impl<K: TenantOwned<V>, V> FromIterator<(K, V)> for FairMap<K, V> {
+impl<K: TenantOwned<V> + Clone, V: Clone> FromIterator<(K, V)> for FairMap<K, V> {
     fn from_iter<T: IntoIterator<Item = (K, V)>>(items: T) -> Self {
-        let items: BTreeMap<K, V> = items.into_iter().collect();
+        let items: OrdMap<K, V> = items.into_iter().collect();
         let mut shares = Shares::default();
         items.iter().for_each(|(key, value)| shares.add(key.tenant(value)));
         Self { items, shares }

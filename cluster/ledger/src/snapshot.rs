@@ -170,14 +170,15 @@ impl LedgerCopy {
 }
 
 impl Ledger {
-    /// Copies the complete state, so that it can be encoded as a snapshot later.
-    pub fn to_copy(&self) -> LedgerCopy {
+    /// Converts the state into flat lists. This visits every record, so call it on a clone, without
+    /// holding the ledger's lock.
+    pub fn into_copy(self) -> LedgerCopy {
         LedgerCopy(self.to_record())
     }
 
     /// Encodes the ledger as a snapshot, including the header and checksum.
     pub fn to_bytes(&self) -> Result<Vec<u8>, SnapshotError> {
-        self.to_copy().to_bytes(0)
+        LedgerCopy(self.to_record()).to_bytes(0)
     }
 
     /// Restores a ledger from a snapshot that [`Ledger::to_bytes`] produced.
@@ -216,7 +217,7 @@ impl Ledger {
             retention: retention::record(&self.retention),
             sessions: pairs(self.sessions.iter()),
             sessions_swept_to: self.sessions.swept_to,
-            tombstones: self.sessions.tombstones.clone(),
+            tombstones: Tombstones::clone(&self.sessions.tombstones),
             offenders: pairs(self.offenders.entries.iter()),
             offenders_swept_to: self.offenders.swept_to,
             destinations: pairs(self.destinations.iter()),
@@ -279,7 +280,7 @@ impl Ledger {
         if !record.tombstones.is_valid() {
             return Err(contents("a filter of evicted sessions has an invalid size"));
         }
-        ledger.sessions.tombstones = record.tombstones;
+        ledger.sessions.tombstones = record.tombstones.into();
         ledger.sessions.swept_to = record.sessions_swept_to;
         ledger.offenders.entries = record.offenders.into_iter().collect();
         ledger.offenders.swept_to = record.offenders_swept_to;

@@ -19,6 +19,8 @@
 
 use std::collections::BTreeMap;
 
+use imbl::OrdMap;
+
 use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::limits::{RETIRED_KEKS_MAX, SEED_DEPTH};
 
@@ -167,7 +169,7 @@ impl ErasureState {
 /// erasures increase their number.
 #[derive(Debug, Clone, Default)]
 pub struct Subjects {
-    pub(crate) entries: BTreeMap<KeyId, Entry>,
+    pub(crate) entries: OrdMap<KeyId, Entry>,
     /// The parts of the seed tree from which a subject key has been used.
     pub(crate) seen: UsageBitmap,
     pub(crate) ring: KekState,
@@ -194,7 +196,7 @@ impl Subjects {
         // Each seed covers its own range of leaves in the seed tree, and the ranges do not overlap.
         // Only the last seed that starts at or before this leaf can therefore cover it.
         let before = KeyId::Seed(Seed::ROOT)..=KeyId::Seed(Seed { first: leaf, depth: SEED_DEPTH });
-        let (KeyId::Seed(seed), entry) = self.entries.range(before).next_back()? else { return None };
+        let (KeyId::Seed(seed), entry) = self.entries.range::<_, KeyId>(before).next_back()? else { return None };
         let wrapped = entry.key.filter(|_| seed.covers(leaf))?;
         Some((*seed, WrappedSecret { wrapped, leaf, depth: seed.depth }))
     }
@@ -241,9 +243,10 @@ impl Subjects {
         if self.unrotated == 0 {
             return Vec::new();
         }
-        let behind = self
-            .entries
-            .range((from.map_or(std::ops::Bound::Unbounded, std::ops::Bound::Excluded), std::ops::Bound::Unbounded));
+        let behind = self.entries.range::<_, KeyId>((
+            from.map_or(std::ops::Bound::Unbounded, std::ops::Bound::Excluded),
+            std::ops::Bound::Unbounded,
+        ));
         let keys = behind.filter_map(|(id, entry)| entry.key.map(|key| (*id, entry.generation, key)));
         keys.filter(|(_, _, key)| Some(key.ring) != self.ring.current).take(count).collect()
     }

@@ -286,10 +286,10 @@ impl Machine for PartitionMachine {
     fn snapshot(&mut self) -> SnapshotEncoder {
         let log = self.log;
         let version = self.version.get();
-        let ledger = self.ledger.to_copy();
+        let ledger = self.ledger.clone();
         let frontier = self.growth.frontier().clone();
         Box::new(move || {
-            let out = ledger.to_bytes(4_096).map_err(|error| Fault(error.to_string()))?;
+            let out = ledger.into_copy().to_bytes(4_096).map_err(|error| Fault(error.to_string()))?;
             let ledger_bytes = out.len() as u64;
             let leaves = frontier.size();
             let frontier = frontier.to_hashes();

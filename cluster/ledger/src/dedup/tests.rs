@@ -157,3 +157,16 @@ fn a_table_grows_beyond_a_quarter_of_its_capacity_only_for_recent_ids() {
     assert_eq!(send_every(10), (4_000, 40));
     assert_eq!(send_every(1_000), (1_000, 1_000), "the table shrinks after a peak");
 }
+
+#[test]
+fn a_clone_shares_the_records_and_does_not_see_later_ones() {
+    let mut dedup = Dedup::default();
+    execute(&mut dedup, ONE, &request(1, 10), 10);
+
+    let clone = dedup.clone();
+    assert!(clone.tenants[&ONE].records.ptr_eq(&dedup.tenants[&ONE].records));
+
+    execute(&mut dedup, ONE, &request(2, 20), 20);
+    assert_eq!(dedup.answer(ONE, &request(2, 20), 20), duplicate(20));
+    assert_eq!(clone.answer(ONE, &request(2, 20), 20), None);
+}

@@ -67,7 +67,7 @@ fn head(ledger: &Ledger) -> [u8; 32] {
     for dedup in [&ledger.dedup, &ledger.orders] {
         out.put(&(dedup.bounds.entries_max as u64, dedup.bounds.window_ms, dedup.low_water_ms));
     }
-    out.put(&ledger.sessions.swept_to).put(&ledger.sessions.tombstones).put(&ledger.offenders.swept_to);
+    out.put(&ledger.sessions.swept_to).put(&*ledger.sessions.tombstones).put(&ledger.offenders.swept_to);
     out.put(&ledger.staged).put(&ledger.ownership).put(&ledger.deliveries.to_record());
     out.0.finalize()
 }

@@ -41,18 +41,18 @@ impl Ledger {
     /// Returns the log time of the next expiry. Log time advances only with new log entries, so an
     /// idle leader must propose a `Tick` soon after that time.
     pub fn next_due_ns(&self) -> Option<u64> {
-        self.timers.first().map(|(due_ns, _)| *due_ns)
+        self.timers.get_min().map(|(due_ns, _)| *due_ns)
     }
 
     /// Advances log time to `now_ns` and expires all items that are due by then, in chronological
     /// order. A hold expires exactly at its `until_ns`.
     pub(super) fn advance(&mut self, now_ns: u64) {
         self.now_ns = self.now_ns.max(now_ns);
-        while let Some((due_ns, timer)) = self.timers.first().copied() {
+        while let Some((due_ns, timer)) = self.timers.get_min().copied() {
             if due_ns > self.now_ns {
                 break;
             }
-            self.timers.pop_first();
+            self.timers.remove_min();
             sometimes!(matches!(timer, Timer::Agent(_) | Timer::ControlHold(_)), "a hold expired");
             sometimes!(matches!(timer, Timer::Reservation(_)), "a reservation expired");
             match timer {
@@ -99,7 +99,8 @@ impl Ledger {
 
     /// Removes all holds. Only the injected bug `quarantine-lost-at-failover` calls this method.
     pub fn release_all(&mut self) {
-        self.timers.retain(|(_, timer)| matches!(timer, Timer::Reservation(_) | Timer::Approval(_)));
+        let timers = std::mem::take(&mut self.timers).into_iter();
+        self.timers = timers.filter(|(_, timer)| matches!(timer, Timer::Reservation(_) | Timer::Approval(_))).collect();
         self.holds = ClusterHolds::default();
         self.releases.clear();
         for agent in self.agents.values_mut() {

@@ -428,7 +428,7 @@ impl Leases {
     /// wrapping around. The first list contains leases that this partition holds, and the second
     /// contains leases that it has granted.
     pub fn next_after(&self, after: &LeaseKey) -> (Vec<LeaseKey>, Vec<(LeaseKey, u32)>) {
-        let shares = self.shares.range(after..).chain(self.shares.range(..after)).map(|(lease, _)| *lease);
+        let shares = self.shares.range(*after..).chain(self.shares.range(..*after)).map(|(lease, _)| *lease);
         let from = (*after, 0);
         let accounts =
             self.accounts.range(from..).chain(self.accounts.range(..from)).map(|(account_key, _)| *account_key);

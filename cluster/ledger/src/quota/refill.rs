@@ -139,13 +139,15 @@ impl Quota {
         let first = LeaseKey { window_ns: 0, ..*lease };
         let range = (first, 0)..=(LeaseKey { window_ns: u64::MAX, ..first }, u32::MAX);
         let mut over = Vec::new();
-        for ((life, child), account) in self.leases.accounts.range_mut(range) {
+        let keys: Vec<(LeaseKey, u32)> = self.leases.accounts.range(range).map(|(key, _)| *key).collect();
+        for (life, child) in keys {
+            let Some(account) = self.leases.accounts.get_mut(&(life, child)) else { continue };
             delta.held_before = delta.held_before.saturating_add(account.outstanding());
             if is_expired(account, now_ns) {
                 delta.void = delta.void.saturating_add(account.outstanding());
-                over.push((*life, *child));
+                over.push((life, child));
             } else if let Some((_, reported)) =
-                reported.filter(|(by, reported)| by == child && reported.born_ns == life.window_ns)
+                reported.filter(|(by, reported)| *by == child && reported.born_ns == life.window_ns)
             {
                 note(account, &reported, &mut delta, now_ns);
             }

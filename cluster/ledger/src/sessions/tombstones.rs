@@ -55,6 +55,11 @@ impl Tombstones {
         filters.any(|filter| bits_of(key).into_iter().all(|bit| filter.bits[bit / 8] & (1 << (bit % 8)) != 0))
     }
 
+    /// Returns `true` if [`Tombstones::expire`] would delete a filter.
+    pub(super) fn has_expired(&self, now_ns: u64) -> bool {
+        self.0.iter().any(|(end_ns, filter)| *end_ns <= now_ns || filter.agents.is_empty())
+    }
+
     pub(super) fn expire(&mut self, now_ns: u64) {
         self.0.retain(|end_ns, filter| *end_ns > now_ns && !filter.agents.is_empty());
     }

@@ -23,6 +23,7 @@ impl TenantOwned<Active> for AgentName {
 }
 
 /// Handle to an agent's actor, with its number of pending actions and the time of its last use.
+#[derive(Clone)]
 pub(crate) struct Active {
     pub(crate) actor: ActorRef<Message>,
     pub(crate) pending: Pending,

@@ -35,6 +35,7 @@ type Fetched = Option<Result<LeaseOutcome, Problem>>;
 
 /// A lease request that has not been sent yet. Every action that needs the lease joins this request
 /// and receives its response.
+#[derive(Clone)]
 pub(crate) struct PendingLeaseRequest {
     pub(crate) request: LeaseDemandV1,
     pub(crate) result_sender: watch::Sender<Fetched>,
@@ -44,7 +45,7 @@ pub(crate) struct PendingLeaseRequest {
 }
 
 /// State of a lease that has a request in flight, including the request to send next.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct InFlight {
     is_renewal: bool,
     next: Option<PendingLeaseRequest>,
