@@ -32,9 +32,9 @@ pub mod copy;
 
 /// Maximum number of bytes taken from the in-memory tail in one batch.
 const TAKE_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// Delay before the writer starts its next write, which lets records accumulate so that they are
-/// written in batches.
-const LINGER: Duration = Duration::from_millis(40);
+/// Interval between writes, unless a batch is full or a caller waits for it. All writers of a node wake
+/// together. Readers are not delayed, because they also search the in-memory tail.
+const LINGER: Duration = Duration::from_millis(200);
 /// Maximum time until new records are synced and covered by a signed checkpoint.
 const SYNC_EVERY_MS: u64 = 5_000;
 /// Maximum number of leaves fetched from a replica in one request.
@@ -65,12 +65,18 @@ impl AuditStore {
             }
             let due = sync_every().saturating_sub(clock.now().saturating_sub(synced_at));
             let wait = if self.is_dirty() { due.max(LINGER) } else { sync_every() };
-            let news = async {
-                tokio::select! { biased; () = self.demand.notified() => (), () = self.trail.grown.notified() => () }
-            };
-            if timeout(clock, wait, news).await.is_some() && !self.is_wanted() {
-                clock.sleep(LINGER).await;
+            tokio::select! {
+                biased;
+                () = self.demand.notified() => (),
+                () = self.next_batch(clock, wait) => (),
             }
+        }
+    }
+
+    /// Waits up to `wait` for a new record, and then lets more records accumulate.
+    async fn next_batch(&self, clock: &dyn Clock, wait: Duration) {
+        if timeout(clock, wait, self.trail.grown.notified()).await.is_some() && !self.is_wanted() {
+            timeout(clock, clock.until_tick(LINGER), self.trail.full_batch()).await;
         }
     }
 
@@ -84,7 +90,9 @@ impl AuditStore {
         let clock = host.clock();
         self.fill_gap(host).await?;
         let Some(_held) = self.begin_round().await else { return Ok(()) };
-        loop {
+        // Records that arrive during a write wait for the next batch.
+        let end = self.trail.end();
+        while self.next_index() < end {
             let next = self.next_index();
             let records = self.trail.from(next, if buggify!("seal.one-record") { 1 } else { TAKE_BYTES_MAX });
             if records.is_empty() || records[0].index != next {
@@ -304,4 +312,32 @@ impl AuditStore {
 
 fn sync_every() -> Duration {
     Duration::from_millis(probe::knob("seal.sync-ms", SYNC_EVERY_MS))
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_env::clock::RealClock;
+    use nethical_fakes::MemoryDisk;
+    use nethical_protocol::ids::{GroupId, LogId};
+
+    use super::*;
+    use crate::tail::Record;
+
+    #[tokio::test(start_paused = true)]
+    async fn records_wait_for_the_next_tick_unless_they_fill_a_batch() {
+        for (body_bytes, written_at_ms) in [(1_000, 200), (600_000, 50)] {
+            let log = LogId { group: GroupId(7), era: 1 };
+            let store = AuditStore::open(Arc::new(MemoryDisk::new()), "test", log).await.expect("it opens");
+            let clock = RealClock::new();
+            let apply = async {
+                store.trail.push(Arc::new(Record::new(0, Bytes::new(), Bytes::new(), None)));
+                clock.sleep(Duration::from_millis(50)).await;
+                store.trail.push(Arc::new(Record::new(1, Bytes::new(), vec![0u8; body_bytes].into(), None)));
+            };
+
+            tokio::join!(store.next_batch(&clock, sync_every()), apply);
+
+            assert_eq!(clock.now().as_millis(), written_at_ms);
+        }
+    }
 }

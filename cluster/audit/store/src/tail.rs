@@ -20,6 +20,9 @@ use nethical_audit::tree::leaf_hash;
 use nethical_protocol::limits::SEAL_LAG_BYTES_MAX;
 use nethical_protocol::{probe, sometimes};
 
+/// Number of full batches in [`SEAL_LAG_BYTES_MAX`], which makes a batch 512 KiB.
+const LAG_BATCHES: u64 = 128;
+
 /// One leaf with its encrypted body.
 #[derive(Debug)]
 pub struct Record {
@@ -58,6 +61,8 @@ pub struct AuditTail {
     end: watch::Sender<u64>,
     /// Notified when a record is added.
     pub grown: Notify,
+    /// Notified when a record is added to a full batch, or completes one.
+    filled: Notify,
 }
 
 #[derive(Default)]
@@ -75,6 +80,7 @@ impl AuditTail {
             bytes: AtomicU64::new(0),
             end: watch::channel(first).0,
             grown: Notify::new(),
+            filled: Notify::new(),
         }
     }
 
@@ -99,6 +105,21 @@ impl AuditTail {
         self.end.send_replace(next + 1);
         drop(inner);
         self.grown.notify_one();
+        if self.has_full_batch() {
+            self.filled.notify_one();
+        }
+    }
+
+    /// Waits until the tail is large enough to be written without further delay. Only the segment
+    /// writer may call this.
+    pub(crate) async fn full_batch(&self) {
+        while !self.has_full_batch() {
+            self.filled.notified().await;
+        }
+    }
+
+    fn has_full_batch(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) > lag_bytes_max() / LAG_BATCHES
     }
 
     /// Returns the records starting at `index`, up to a total of `bytes_max` bytes. The first
@@ -185,10 +206,14 @@ impl AuditTail {
     /// Returns `true` if the segment writer is so far behind that the node must refuse new
     /// requests.
     pub fn is_lagging(&self) -> bool {
-        let is_lagging = self.bytes.load(Ordering::Relaxed) > probe::knob("seal.lag-bytes", SEAL_LAG_BYTES_MAX);
+        let is_lagging = self.bytes.load(Ordering::Relaxed) > lag_bytes_max();
         sometimes!(is_lagging, "the listener shed load because the segment writer lagged");
         is_lagging
     }
+}
+
+fn lag_bytes_max() -> u64 {
+    probe::knob("seal.lag-bytes", SEAL_LAG_BYTES_MAX)
 }
 
 fn size_of(record: &Record) -> u64 {
