@@ -364,6 +364,9 @@ pub const SEGMENT_RAW_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Capacity of a node's LRU cache for the search indexes of audit segments. The indexes of 100
 /// segments use about 40 MB.
 pub const INDEX_CACHE_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Maximum total size of the decrypted and decompressed bodies for one page of audit entries or
+/// approvals. A single body may exceed it.
+pub const PAGE_CONTENT_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Maximum number of entries in one page of an audit query.
 pub const SEARCH_PAGE_MAX: usize = 1_000;
 /// Maximum total size of the audit records that one replica contributes to a page of results. A

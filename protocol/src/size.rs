@@ -45,14 +45,35 @@ where
 
 /// Like [`page_len`], but for any encoding. `item_bytes` returns the encoded size of an item.
 pub fn page_len_by<T>(items: &[T], bytes_max: usize, item_bytes: impl Fn(&T) -> usize) -> usize {
-    let mut bytes = 0;
-    for (count, item) in items.iter().enumerate() {
-        bytes += item_bytes(item);
-        if bytes > bytes_max {
-            return count.max(1);
-        }
+    let mut budget = PageBudget::new(bytes_max);
+    items.iter().position(|item| !budget.admit(item_bytes(item))).unwrap_or(items.len())
+}
+
+/// Cuts a page by bytes while its items are produced one at a time.
+#[derive(Debug)]
+pub struct PageBudget {
+    bytes_max: usize,
+    bytes: usize,
+    has_items: bool,
+}
+
+impl PageBudget {
+    /// Creates the budget of an empty page.
+    pub fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, bytes: 0, has_items: false }
     }
-    items.len()
+
+    /// Counts the next item, and returns `true` if it belongs on the page. The first item always does.
+    pub fn admit(&mut self, item_bytes: usize) -> bool {
+        let is_first = !std::mem::replace(&mut self.has_items, true);
+        self.bytes = self.bytes.saturating_add(item_bytes);
+        is_first || !self.is_exceeded()
+    }
+
+    /// Returns `true` if no further item will be admitted.
+    pub fn is_exceeded(&self) -> bool {
+        self.bytes > self.bytes_max
+    }
 }
 
 #[cfg(test)]

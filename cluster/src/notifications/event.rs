@@ -168,8 +168,10 @@ impl Notifications {
     ) -> Result<Vec<Event>, DeliveryError> {
         let id = |found: &Found| self.topology.now().id_of(log.group, found.index);
         let records = details::read_all(&self.reader, found.iter().map(id).dedup().collect()).await;
-        let decisions = details::decisions_of(&self.reader, &records.values().cloned().collect::<Vec<_>>()).await;
         let view = self.rules.view();
+        let referenced: Vec<_> =
+            records.values().filter_map(|record| details::about(&view, &record.leaf)).sorted().dedup().collect();
+        let decisions = details::read_all(&self.reader, referenced).await;
         let mut describer = RecordDescriber::new(&view, &self.reader.prepared.detectors);
         let write = |found: &Found| {
             let record = records.get(&id(found))?;

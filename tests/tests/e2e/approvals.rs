@@ -36,6 +36,43 @@ fn leader_of(cluster: &Cluster, group: u64) -> u16 {
 }
 
 #[test]
+fn pages_of_large_actions_are_cut_by_bytes_without_skipping_any() {
+    let cluster = Cluster::start_one_node().expect("a cluster");
+    let directory = tempfile::tempdir().expect("a directory");
+    let bundle = directory.path().join("asks.cedar");
+    std::fs::write(&bundle, ASKS).expect("written");
+    ok(&cluster, 1, &["policy", "put", &bundle.display().to_string(), "--activate", "--force"]);
+    let text = "All is well. ".repeat(20_000);
+    for number in 0..10 {
+        let body = json!({
+            "tenant": "bank", "agent_id": format!("a{number}"), "kind": "tool_call", "name": "wire",
+            "args": { "memo": text }, "options": { "deadline_ms": 20_000 },
+        });
+        let (_, decision) = cluster.post(1, "/v1/decisions", body.to_string().as_bytes()).expect("an answer");
+        assert_eq!(decision["verdict"], "escalate", "{decision}");
+    }
+
+    for (path, items, id) in [
+        ("/v1/audit/entries?tenant=bank&kind=decision", "entries", "decision_id"),
+        ("/v1/audit/entries?tenant=bank&kind=decision&order=asc", "entries", "decision_id"),
+    ] {
+        let ids_of = |page: &Value| -> Vec<Value> {
+            page[items].as_array().expect("a list").iter().map(|item| item[id].clone()).collect()
+        };
+        let mut page = cluster.get(1, path).expect("a page");
+        let mut ids = ids_of(&page);
+        assert!(ids.len() < 10, "{path}");
+        while page["more"].as_bool().unwrap_or(page["cursor"].is_string()) {
+            let next = format!("{path}&cursor={}", page["cursor"].as_str().expect("a cursor"));
+            page = cluster.get(1, &next).expect("a page");
+            assert!(ids_of(&page).iter().all(|new| !ids.contains(new)), "{path}");
+            ids.extend(ids_of(&page));
+        }
+        assert_eq!(ids.len(), 10, "{path}");
+    }
+}
+
+#[test]
 fn an_answer_after_an_erasure_does_not_store_its_reason() {
     let cluster = Cluster::start_one_node().expect("a cluster");
     let directory = tempfile::tempdir().expect("a directory");

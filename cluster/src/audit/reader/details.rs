@@ -2,7 +2,7 @@
 //! approvals, settlements of reservations, and notices (events such as a budget warning). Such a
 //! record contains only the index of that decision, so the decision is also read and decrypted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
@@ -19,6 +19,8 @@ use nethical_protocol::api::{ActionSummary, EntryDetails, TaintSource};
 use nethical_protocol::control::HoldScope;
 use nethical_protocol::decision::AgentStatus;
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LimitNumber, LogId};
+use nethical_protocol::limits::PAGE_CONTENT_BYTES_MAX;
+use nethical_protocol::size::{PageBudget, page_len_by};
 use nethical_protocol::time::rfc3339;
 
 use crate::audit::reader::open_body::Opened;
@@ -75,13 +77,44 @@ pub fn about(view: &ControlView, leaf: &LeafV1) -> Option<DecisionId> {
 /// Reads the given records and decrypts their bodies. Records that no replica can provide are
 /// omitted.
 pub async fn read_all(reader: &Arc<AuditReader>, ids: Vec<DecisionId>) -> BTreeMap<DecisionId, OpenRecord> {
-    let read = |id: DecisionId| async move {
-        let (bytes, stored) = reader.record(id.log.group, id.leaf_index).await.ok()?.records.pop()?;
-        Some(StoredRecord { leaf: LeafV1::decode(&bytes).ok()?, bytes, stored })
-    };
+    let read = |id: DecisionId| read_stored(reader, id);
     let found: Vec<Option<StoredRecord>> = stream::iter(ids).map(read).buffered(READS_AT_ONCE).collect().await;
     let found: Vec<StoredRecord> = found.into_iter().flatten().collect();
     let bodies = open_body::open_all(reader, &found).await;
+    by_id(found, bodies)
+}
+
+/// Like [`read_all`], but reads only the leading records that fit on a page, and removes their ids
+/// from `ids`. It removes at least one.
+async fn read_page(reader: &Arc<AuditReader>, ids: &mut Vec<DecisionId>) -> BTreeMap<DecisionId, OpenRecord> {
+    let mut budget = PageBudget::new(PAGE_CONTENT_BYTES_MAX);
+    let mut found: Vec<StoredRecord> = Vec::new();
+    let mut positions: Vec<usize> = Vec::new();
+    let read = |id: DecisionId| read_stored(reader, id);
+    let mut reads = stream::iter(ids.clone()).map(read).buffered(READS_AT_ONCE).enumerate();
+    while let Some((position, record)) = reads.next().await {
+        let Some(record) = record else { continue };
+        positions.push(position);
+        if !budget.admit(record.stored.len()) {
+            break;
+        }
+        found.push(record);
+    }
+    // Cancel the remaining reads, which may hold locks of the store.
+    drop(reads);
+
+    let bodies = open_body::open_page(reader, &found).await;
+    let end = positions.get(bodies.len()).copied().unwrap_or(ids.len());
+    ids.drain(..end);
+    by_id(found, bodies)
+}
+
+async fn read_stored(reader: &Arc<AuditReader>, id: DecisionId) -> Option<StoredRecord> {
+    let (bytes, stored) = reader.record(id.log.group, id.leaf_index).await.ok()?.records.pop()?;
+    Some(StoredRecord { leaf: LeafV1::decode(&bytes).ok()?, bytes, stored })
+}
+
+fn by_id(found: Vec<StoredRecord>, bodies: Vec<Opened>) -> BTreeMap<DecisionId, OpenRecord> {
     found
         .into_iter()
         .zip(bodies)
@@ -90,31 +123,43 @@ pub async fn read_all(reader: &Arc<AuditReader>, ids: Vec<DecisionId>) -> BTreeM
 }
 
 /// Returns the decisions that `records` refer to. Only decisions that are not already among
-/// `records` are read.
-pub async fn decisions_of(reader: &Arc<AuditReader>, records: &[OpenRecord]) -> BTreeMap<DecisionId, OpenRecord> {
+/// `records` are read. If the decisions do not fit on a page, `records` is truncated, but keeps its
+/// first record.
+pub async fn decisions_of(
+    reader: &Arc<AuditReader>,
+    records: &mut Vec<OpenRecord>,
+) -> BTreeMap<DecisionId, OpenRecord> {
     let view = reader.rules.view();
-    let wanted: std::collections::BTreeSet<DecisionId> =
-        records.iter().filter_map(|record| about(&view, &record.leaf)).collect();
+    let references: Vec<Option<DecisionId>> = records.iter().map(|record| about(&view, &record.leaf)).collect();
+    let mut wanted: BTreeSet<DecisionId> = references.iter().flatten().copied().collect();
     let at_hand = records.iter().filter(|record| wanted.contains(&id_of(&record.leaf)));
     let mut found: BTreeMap<_, _> = at_hand.map(|record| (id_of(&record.leaf), record.clone())).collect();
-    let missing = wanted.into_iter().filter(|id| !found.contains_key(id)).collect();
-    found.extend(read_all(reader, missing).await);
+    let mut unread: Vec<DecisionId> = references.iter().flatten().copied().collect();
+    unread.retain(|id| wanted.remove(id) && !found.contains_key(id));
+    found.extend(read_page(reader, &mut unread).await);
+
+    let bytes_of = |reference: &Option<DecisionId>| match reference {
+        Some(id) if unread.first() == Some(id) => usize::MAX,
+        Some(id) => found.get(id).map_or(0, |decision| decision.body.content_bytes()),
+        None => 0,
+    };
+    records.truncate(page_len_by(&references, PAGE_CONTENT_BYTES_MAX, bytes_of));
     found
 }
 
-/// Adds the summary to each source whose record is readable. Each record is read once.
+/// Adds the summary to each source whose record is readable. It keeps one page of records in memory.
 pub async fn describe_sources(reader: &Arc<AuditReader>, sources: Vec<&mut TaintSource>) {
-    let ids: std::collections::BTreeSet<DecisionId> = sources.iter().map(|source| source.entry).collect();
-    if ids.is_empty() {
-        return;
+    let ids: BTreeSet<DecisionId> = sources.iter().map(|source| source.entry).collect();
+    let mut unread = Vec::from_iter(ids);
+    let mut summaries: BTreeMap<DecisionId, ActionSummary> = BTreeMap::new();
+    while !unread.is_empty() {
+        // Box the future, so that it does not add to the size of every query's future.
+        let records = Box::pin(read_page(reader, &mut unread)).await;
+        let detectors = reader.rules.view().detectors(&reader.prepared.detectors);
+        summaries.extend(
+            records.into_iter().filter_map(|(id, record)| Some((id, summary::of(&detectors, &record.body.body()?)?))),
+        );
     }
-    // Box the future, so that it does not add to the size of every query's future.
-    let records = Box::pin(read_all(reader, ids.into_iter().collect())).await;
-    let detectors = reader.rules.view().detectors(&reader.prepared.detectors);
-    let summaries: BTreeMap<DecisionId, ActionSummary> = records
-        .into_iter()
-        .filter_map(|(id, record)| Some((id, summary::of(&detectors, &record.body.body()?)?)))
-        .collect();
     for source in sources {
         source.summary = summaries.get(&source.entry).cloned();
     }

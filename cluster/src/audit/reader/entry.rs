@@ -87,12 +87,13 @@ pub async fn one(reader: Arc<AuditReader>, id: DecisionId) -> Result<EntryView, 
 }
 
 /// Converts records into API views, preserving their order. Each body is decrypted by the leader of
-/// the Raft group that owns the record.
+/// the Raft group that owns the record. Only the leading records that fit on a page are converted,
+/// and at least one.
 pub async fn entry_views(reader: &Arc<AuditReader>, view: &ControlView, found: Vec<StoredRecord>) -> Vec<EntryView> {
-    let opened = open_body::open_all(reader, &found).await;
+    let opened = open_body::open_page(reader, &found).await;
     let open = |(found, body): (StoredRecord, Opened)| (found.bytes, OpenRecord { leaf: found.leaf, body });
-    let (bytes, records): (Vec<_>, Vec<_>) = found.into_iter().zip(opened).map(open).unzip();
-    let decisions = details::decisions_of(reader, &records).await;
+    let (bytes, mut records): (Vec<_>, Vec<_>) = found.into_iter().zip(opened).map(open).unzip();
+    let decisions = details::decisions_of(reader, &mut records).await;
     let mut describer = RecordDescriber::new(view, &reader.prepared.detectors);
     let convert = |(bytes, record): (Vec<u8>, OpenRecord)| {
         let details = describer.details(&record, details::about(view, &record.leaf).and_then(|id| decisions.get(&id)));

@@ -44,7 +44,7 @@ message! {
     struct OpenBodiesRequestV1 {
         /// The Raft group that owns the log.
         pub group: u32,
-        /// The leaf indexes, in ascending order.
+        /// The leaf indexes, in the order in which to return their bodies.
         pub indexes: Vec<u64>,
     }
 

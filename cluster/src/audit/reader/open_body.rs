@@ -24,6 +24,8 @@ use nethical_audit_store::expiry;
 use nethical_env::timeout;
 use nethical_ledger::command::HeaderV1;
 use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::limits::PAGE_CONTENT_BYTES_MAX;
+use nethical_protocol::size::{PageBudget, encoded_bytes, page_len_by};
 use nethical_protocol::{always, probe, sometimes};
 
 use crate::audit::Failure;
@@ -72,6 +74,11 @@ impl Opened {
         }
     }
 
+    /// Returns the size of the decrypted body in bytes, or 0 if there is none.
+    pub fn content_bytes(&self) -> usize {
+        if let Self::Body(body) = self { encoded_bytes(body) } else { 0 }
+    }
+
     fn of(opened: OpenedBodyV1) -> Self {
         match opened {
             OpenedBodyV1::Body(plaintext) => BodyV1::from_bytes(&plaintext).map_or_else(Self::Unavailable, Self::Body),
@@ -85,14 +92,31 @@ impl Opened {
 /// Decrypts the bodies of records from one group and returns one result per record. `records`
 /// contains pairs of leaf index and stored body, in ascending index order.
 pub async fn open(reader: &Arc<AuditReader>, group: GroupId, records: &[(u64, &[u8])]) -> Vec<Opened> {
+    open_leading(reader, group, records, usize::MAX).await
+}
+
+/// Like [`open`], but requests no more bodies once it has received more than `bytes_max`. The
+/// results then cover only the leading records.
+async fn open_leading(
+    reader: &Arc<AuditReader>,
+    group: GroupId,
+    records: &[(u64, &[u8])],
+    bytes_max: usize,
+) -> Vec<Opened> {
+    let mut budget = PageBudget::new(bytes_max);
     let mut opened: Vec<Opened> = records.iter().map(|(_, stored)| without_body(stored)).collect();
     let sealed: Vec<usize> = (0..records.len()).filter(|at| body::sealed_for(records[*at].1).is_some()).collect();
     let max_wait = if probe::planted("reader-times-out-early") { Duration::from_millis(800) } else { TIMEOUT };
     let mut left = sealed.as_slice();
     while let Some(asked) = left.get(..left.len().min(ASKED_MAX)).filter(|asked| !asked.is_empty()) {
+        if budget.is_exceeded() {
+            opened.truncate(asked[0]);
+            break;
+        }
         let indexes: Vec<u64> = asked.iter().map(|at| records[*at].0).collect();
         match read_leader(&reader.replicas, group, &OpenBodiesRequestV1 { group: group.0, indexes }, max_wait).await {
             Ok(bodies) if !bodies.is_empty() => {
+                budget.admit(bodies.iter().map(plaintext_bytes).sum());
                 let answered = bodies.len().min(asked.len());
                 asked.iter().zip(bodies).for_each(|(at, answered)| opened[*at] = Opened::of(answered));
                 left = &left[answered..];
@@ -117,20 +141,38 @@ pub async fn open(reader: &Arc<AuditReader>, group: GroupId, records: &[(u64, &[
 /// Decrypts the bodies of records from any number of groups, through the leader of each group. The
 /// results are in the order of `found`.
 pub async fn open_all(reader: &Arc<AuditReader>, found: &[StoredRecord]) -> Vec<Opened> {
+    open_groups(reader, found, None).await
+}
+
+/// Like [`open_all`], but returns only the leading bodies that fit on a page, and at least one.
+/// Bodies are compressed, so their stored size does not bound the memory that they need.
+pub async fn open_page(reader: &Arc<AuditReader>, found: &[StoredRecord]) -> Vec<Opened> {
+    let mut opened = open_groups(reader, found, Some(PAGE_CONTENT_BYTES_MAX)).await;
+    opened.truncate(page_len_by(&opened, PAGE_CONTENT_BYTES_MAX, Opened::content_bytes));
+    opened
+}
+
+/// Divides `bytes_max` among the groups by their number of records. Each group can exceed its share
+/// by one response. The results end before the first record that was not decrypted.
+async fn open_groups(reader: &Arc<AuditReader>, found: &[StoredRecord], bytes_max: Option<usize>) -> Vec<Opened> {
     let mut by_group: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
     (0..found.len()).for_each(|at| by_group.entry(GroupId(found[at].leaf.group)).or_default().push(at));
     let asked = by_group.into_iter().map(|(group, mut positions)| async move {
-        positions.sort_by_key(|at| found[*at].leaf.leaf_index);
+        // A page is decrypted in its own order, because its end may be cut off.
+        if bytes_max.is_none() {
+            positions.sort_by_key(|at| found[*at].leaf.leaf_index);
+        }
+        let share = bytes_max.map_or(usize::MAX, |bytes| bytes / found.len() * positions.len());
         let records: Vec<(u64, &[u8])> =
             positions.iter().map(|at| (found[*at].leaf.leaf_index, found[*at].stored.as_slice())).collect();
-        let opened = open(reader, group, &records).await;
+        let opened = open_leading(reader, group, &records, share).await;
         positions.into_iter().zip(opened)
     });
     // Query the Raft groups one after another, so that decrypting a single page of results does not
     // occupy all cores. If a group is slow, start the next one without waiting for it. Otherwise
     // the timeouts of several groups without a leader would add up.
     let mut pending = FuturesUnordered::new();
-    let mut all = BTreeMap::new();
+    let mut all: BTreeMap<usize, Opened> = BTreeMap::new();
     for next in asked {
         pending.push(next);
         all.extend(timeout(&*reader.env.clock, STAGGER, pending.next()).await.flatten().into_iter().flatten());
@@ -138,7 +180,11 @@ pub async fn open_all(reader: &Arc<AuditReader>, found: &[StoredRecord]) -> Vec<
     while let Some(opened) = pending.next().await {
         all.extend(opened);
     }
-    all.into_values().collect()
+    (0..found.len()).map_while(|at| all.remove(&at)).collect()
+}
+
+fn plaintext_bytes(opened: &OpenedBodyV1) -> usize {
+    if let OpenedBodyV1::Body(plaintext) = opened { plaintext.len() } else { 0 }
 }
 
 /// Returns the result for a record whose body was dropped or that never had an encrypted body.
@@ -171,7 +217,7 @@ impl OpenBodiesRequestV1 {
                 Err(why) => Err(why),
             };
             let response = response.unwrap_or_else(|why| OpenedBodyV1::Unavailable(why.to_string()));
-            bytes += if let OpenedBodyV1::Body(plaintext) = &response { plaintext.len() } else { 0 };
+            bytes += plaintext_bytes(&response);
             bodies.push(response);
             if bytes > ANSWER_BYTES_MAX {
                 break;

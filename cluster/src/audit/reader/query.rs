@@ -114,11 +114,16 @@ async fn page_of(reader: Arc<AuditReader>, query: EntryQuery, groups: Vec<GroupI
         return text::page(&reader, &view, Page { groups, request, cursor, limit, with_cursors }, &text).await;
     }
     let (answers, missing_partitions) = all(&reader, &groups, &request, &cursor.positions).await;
-    let merged = merge::merge(ascending, limit, answers);
-    let mut cursors = match with_cursors {
-        true => cursor.after_each(merged.hits.iter().map(|(group, hit)| (*group, hit.leaf_index))),
-        false => Vec::new(),
-    };
+    let mut merged = merge::merge(ascending, limit, answers);
+    let hits = std::mem::take(&mut merged.hits);
+    let mut ids: Vec<(u32, u64)> = hits.iter().map(|(group, hit)| (*group, hit.leaf_index)).collect();
+    let found = hits.into_iter().map(|(group, hit)| record_of_hit(group, hit)).collect::<Result<_, _>>()?;
+    let entries = entry::entry_views(&reader, &view, found).await;
+    for (group, index) in ids.drain(entries.len()..).rev() {
+        merged.defer(ascending, group, index);
+    }
+
+    let mut cursors = if with_cursors { cursor.after_each(ids.iter().copied()) } else { Vec::new() };
     cursor.positions.extend(merged.positions);
     let cursor = cursor.to_text();
     // Give the last entry the page's cursor. A query that resumes there does not scan the
@@ -126,8 +131,6 @@ async fn page_of(reader: Arc<AuditReader>, query: EntryQuery, groups: Vec<GroupI
     if let Some(last) = cursors.last_mut() {
         last.clone_from(&cursor);
     }
-    let found = merged.hits.into_iter().map(|(group, hit)| record_of_hit(group, hit)).collect::<Result<_, _>>()?;
-    let entries = entry::entry_views(&reader, &view, found).await;
     Ok(EntryPage { entries, cursor, more: merged.more, missing_partitions, cursors, ..EntryPage::default() })
 }
 

@@ -10,7 +10,7 @@ import { AgentLink, EntryTable, rowOf, SessionLink, UserLink } from "../componen
 import { Input, submitted } from "../components/Form";
 import { AlwaysAllowButton } from "../components/Grants";
 import { Card, Facts, Notice, Page } from "../components/Layout";
-import { Failure, Incomplete, isComplete, Loaded } from "../components/Loaded";
+import { Failure, Incomplete, isComplete, Loaded, More } from "../components/Loaded";
 import { Folded, Text } from "../components/Text";
 import { Relative, Time } from "../components/Time";
 import { address } from "../lib/address";
@@ -188,8 +188,9 @@ function EarlierActions({ approval, action: { tenant, agent, session, user } }: 
               hideAgent
               rows={pages.flatMap((page) => page.entries.map(rowOf)).filter((row) => row.id !== approval.id)}
               isComplete={isComplete(...pages)}
-              empty="No earlier actions."
+              empty={entries.hasNextPage ? "Earlier actions have not been loaded yet." : "No earlier actions."}
             />
+            <More of={entries} />
           </>
         )}
       </Loaded>

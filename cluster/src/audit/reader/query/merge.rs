@@ -23,6 +23,14 @@ pub(super) struct Merged {
     pub(super) more: bool,
 }
 
+impl Merged {
+    /// Makes the next page continue at this entry of `group`. Defer entries in reverse page order.
+    pub(super) fn defer(&mut self, ascending: bool, group: u32, index: u64) {
+        self.more = true;
+        self.positions.insert(group, if ascending { index } else { index.saturating_add(1) });
+    }
+}
+
 /// Merges the search results of several groups into a page of at most `limit` entries. Each group
 /// must have been searched with the same `limit`.
 pub(super) fn merge(ascending: bool, limit: usize, mut parts: BTreeMap<u32, SearchResult>) -> Merged {
@@ -48,8 +56,7 @@ pub(super) fn merge(ascending: bool, limit: usize, mut parts: BTreeMap<u32, Sear
     let later = all.split_off(given);
     // Each group continues at its first entry that was not returned.
     for (_, group, index) in later.iter().rev() {
-        merged.more = true;
-        merged.positions.insert(*group, if ascending { *index } else { index.saturating_add(1) });
+        merged.defer(ascending, *group, *index);
     }
     merged.hits =
         all.into_iter().filter_map(|(_, group, index)| Some((group, hits.remove(&(group, index))?))).collect();

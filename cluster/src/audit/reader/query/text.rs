@@ -14,12 +14,13 @@ use std::time::Duration;
 use nethical_audit_store::text::words::TextQuery;
 use nethical_protocol::api::{EntryPage, EntryQuery};
 use nethical_protocol::error::Problem;
-use nethical_protocol::limits::{SEARCH_PAGE_MAX, TEXT_BODIES_MAX};
+use nethical_protocol::limits::{PAGE_CONTENT_BYTES_MAX, SEARCH_PAGE_MAX, TEXT_BODIES_MAX};
+use nethical_protocol::size::PageBudget;
 use nethical_protocol::sometimes;
 
 use crate::audit::reader::AuditReader;
 use crate::audit::reader::open_body::Opened;
-use crate::audit::reader::open_body::open_all;
+use crate::audit::reader::open_body::open_page;
 use crate::audit::reader::query::{Page, all, malformed, merge, record_of_hit};
 use crate::audit::reader::{StoredRecord, entry};
 use crate::rules::view::ControlView;
@@ -64,6 +65,7 @@ pub(super) async fn page(
     let mut cursors = Vec::new();
     let mut whole = EntryPage::default();
     let mut opened = 0;
+    let mut budget = PageBudget::new(PAGE_CONTENT_BYTES_MAX);
     let clock = reader.env.clock.clone();
     let until = clock.now() + TIMEOUT;
     for _ in 0..ROUNDS_MAX {
@@ -72,7 +74,7 @@ pub(super) async fn page(
         let (responses, missing_partitions) = all(reader, &groups, &request, &cursor.positions).await;
         whole.missing_partitions = missing_partitions;
         let candidates = merge::merge(cursor.ascending, wanted, responses.clone());
-        let round = judge(reader, &candidates.hits, text, limit - found.len()).await?;
+        let round = judge(reader, &candidates.hits, text, limit - found.len(), &mut budget).await?;
         // If the page filled up before all candidates were checked, merge again so that the cursor
         // points just past the last checked candidate.
         let merged = match round.judged < candidates.hits.len() {
@@ -87,7 +89,7 @@ pub(super) async fn page(
         found.extend(round.found);
         cursor.positions.extend(merged.positions);
         whole.more = merged.more;
-        let is_spent = opened >= TEXT_BODIES_MAX || clock.now() >= until;
+        let is_spent = opened >= TEXT_BODIES_MAX || budget.is_exceeded() || clock.now() >= until;
         if found.len() >= limit || is_spent || !merged.more || !whole.missing_partitions.is_empty() {
             break;
         }
@@ -103,18 +105,21 @@ pub(super) async fn page(
     Ok(whole)
 }
 
-/// Decrypts and checks the candidates in order, until `limit` of them match.
+/// Decrypts and checks the candidates in order, until `limit` of them match or a size limit is
+/// reached. The matches are charged to `budget`.
 async fn judge(
     reader: &Arc<AuditReader>,
     hits: &[(u32, nethical_audit_store::search::Hit)],
     text: &TextQuery,
     limit: usize,
+    budget: &mut PageBudget,
 ) -> Result<Round, Problem> {
     let mut round = Round { judged: 0, matching: Vec::new(), found: Vec::new() };
     for some in hits.chunks(OPENED_AT_ONCE.min(limit.saturating_mul(2)).max(1)) {
         let records =
             some.iter().map(|(group, hit)| record_of_hit(*group, hit.clone())).collect::<Result<Vec<_>, _>>()?;
-        let opened = open_all(reader, &records).await;
+        let opened = open_page(reader, &records).await;
+        let is_cut = opened.len() < records.len();
         for (record, opened) in records.into_iter().zip(opened) {
             if round.found.len() >= limit {
                 return Ok(round);
@@ -125,10 +130,16 @@ async fn judge(
                 Opened::None | Opened::Erased | Opened::Expired => false,
             };
             if is_found {
+                if !budget.admit(opened.content_bytes()) {
+                    return Ok(round);
+                }
                 round.matching.push(round.judged);
                 round.found.push((record, opened));
             }
             round.judged += 1;
+        }
+        if is_cut {
+            break;
         }
     }
     Ok(round)
