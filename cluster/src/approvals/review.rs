@@ -4,6 +4,7 @@
 //! Listing does not modify any state. If a partition does not respond, the result names that
 //! partition, so that the caller can tell that the list is incomplete.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +21,9 @@ use nethical_protocol::api::{
 use nethical_protocol::control::caller::{Caller, forbidden};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId};
-use nethical_protocol::limits::{APPROVALS_PAGE_MAX, REASON_BYTES_MAX};
+use nethical_protocol::json::Json;
+use nethical_protocol::limits::{APPROVALS_PAGE_MAX, PAGE_CONTENT_BYTES_MAX, REASON_BYTES_MAX};
+use nethical_protocol::size::{PageBudget, encoded_bytes};
 
 use crate::approvals::messages::{ApprovalsRequestV1, ResolveApprovalRequestV1};
 use crate::approvals::{Approvals, leader, user_message};
@@ -36,8 +39,17 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const USER_MESSAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Default page size.
 const PAGE_DEFAULT: usize = 50;
+/// The fields of an action that a list includes.
+const LISTED_FIELDS: [&str; 6] = ["tenant", "agent", "session", "user", "kind", "name"];
 
-/// Returns one page of approvals, sorted by id.
+/// How much of its action an approval's view contains.
+#[derive(Clone, Copy)]
+enum Detail {
+    Summary,
+    Full,
+}
+
+/// Returns one page of approval summaries, sorted by id.
 pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<ApprovalList, Problem> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, APPROVALS_PAGE_MAX);
     let tenant = approvals.rules.tenant_filter(query.tenant.as_deref())?;
@@ -70,11 +82,17 @@ pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<App
     let asks = groups.filter(|group| after.is_none_or(|id| *group >= id.log.group)).map(request).collect();
     let (answers, silent) = call_leaders(&approvals.replicas, asks, TIMEOUT).await;
     let mut found: Vec<_> = answers.into_values().flatten().collect();
-    let more = found.len() > limit;
+    let mut more = found.len() > limit;
     found.truncate(limit);
     let mut page = Vec::with_capacity(found.len());
+    let mut budget = PageBudget::new(PAGE_CONTENT_BYTES_MAX);
     for (id, approval) in found {
-        page.push(approval_view(&approvals, id, &approval).await);
+        let (view, body_bytes) = approval_view(&approvals, id, &approval, Detail::Summary).await;
+        if !budget.admit(body_bytes) {
+            more = true;
+            break;
+        }
+        page.push(view);
     }
     let cursor = page.last().filter(|_| more).map(|last| last.id.to_string());
     Ok(ApprovalList {
@@ -104,7 +122,7 @@ pub async fn one(approvals: Arc<Approvals>, id: DecisionId) -> Result<ApprovalVi
     let found = read_leader(&approvals.replicas, group, &request, TIMEOUT).await?;
     let (_, approval) =
         found.first().filter(|(found, _)| *found == id).ok_or_else(|| leader::approval_not_found(id))?;
-    let view = approval_view(&approvals, id, approval).await;
+    let (view, _) = approval_view(&approvals, id, approval, Detail::Full).await;
     let search = Box::pin(user_message::find(&approvals.reader, id, approval));
     let user_message = timeout(&*approvals.rules.env.clock, USER_MESSAGE_TIMEOUT, search).await.flatten();
     Ok(ApprovalView { user_message, ..view })
@@ -123,7 +141,8 @@ pub async fn decide(
     check_group(&approvals, id)?;
     check_approver(&approvals, &caller, id, request.approves).await?;
     let (approval, replayed) = call_leader(&approvals.replicas, id.log.group, &request, TIMEOUT).await?;
-    Ok(ApprovalView { replayed, ..approval_view(&approvals, id, &approval).await })
+    let (view, _) = approval_view(&approvals, id, &approval, Detail::Full).await;
+    Ok(ApprovalView { replayed, ..view })
 }
 
 /// Returns the name to record as the approver, which is the caller's own name if `typed` is empty.
@@ -254,8 +273,13 @@ fn state_of(query: &ApprovalQuery) -> Result<Option<ApprovalState>, Problem> {
 }
 
 /// Builds the API view of an approval, with the details from those audit bodies that this node can
-/// decrypt.
-async fn approval_view(approvals: &Arc<Approvals>, id: DecisionId, approval: &Approval) -> ApprovalView {
+/// decrypt. Also returns the size of the decision's body in bytes.
+async fn approval_view(
+    approvals: &Arc<Approvals>,
+    id: DecisionId,
+    approval: &Approval,
+    detail: Detail,
+) -> (ApprovalView, usize) {
     let at = |leaf_index: u64| (leaf_index > 0).then(|| approvals.topology.now().id_of(id.log.group, leaf_index));
     let mut view = ApprovalView {
         id,
@@ -280,19 +304,26 @@ async fn approval_view(approvals: &Arc<Approvals>, id: DecisionId, approval: &Ap
         grantable: None,
         replayed: false,
     };
+    let mut body_bytes = 0;
     if let Ok((decision, body)) = recorded(&approvals.reader, id).await {
         view.reasons = decision.map(|decision| decision.reasons).unwrap_or_default();
         if let Some(body @ BodyV1::Decision { action, .. }) = &body {
             view.tenant = Some(action.tenant.clone());
             view.agent = Some(action.agent.clone());
             view.user = Some(action.verified_user().to_owned()).filter(|user| !user.is_empty());
-            view.action = Some(body.to_json());
+            body_bytes = encoded_bytes(body);
             let control = approvals.rules.view();
             view.summary = summary::of(&control.detectors(&approvals.reader.prepared.detectors), body);
             view.source = summary::source(&control, id.log.group, body);
-            view.grantable = grantable(approvals, body, approval.named_user)
-                .ok()
-                .filter(|_| approval.state != ApprovalState::Denied);
+            match detail {
+                Detail::Summary => describe_without_content(&mut view, body.clone()),
+                Detail::Full => {
+                    view.action = Some(body.to_json());
+                    view.grantable = grantable(approvals, body, approval.named_user)
+                        .ok()
+                        .filter(|_| approval.state != ApprovalState::Denied);
+                }
+            }
         }
     }
     describe_sources(&approvals.reader, Vec::from_iter(view.source.as_mut())).await;
@@ -306,5 +337,20 @@ async fn approval_view(approvals: &Arc<Approvals>, id: DecisionId, approval: &Ap
             view.scope = words.scope;
         }
     }
-    view
+    (view, body_bytes)
+}
+
+/// Sets the view's action to the [`LISTED_FIELDS`] of `body`.
+fn describe_without_content(view: &mut ApprovalView, mut body: BodyV1) {
+    let BodyV1::Decision { action, .. } = &mut body else { return };
+    // A redacted secret can hide a part of the action, which the list's reader could not notice.
+    if let Some(summary) = &mut view.summary {
+        let content = [&action.args_json, &action.context_json, &action.resource_id];
+        summary.incomplete |= content.iter().any(|text| text.contains("[SECRET"));
+    }
+
+    // Avoid parsing the arguments, which can be large.
+    action.args_json.clear();
+    let fields = body.to_json();
+    view.action = Some(Json::of(&BTreeMap::from(LISTED_FIELDS.map(|name| (name, fields[name].clone())))));
 }

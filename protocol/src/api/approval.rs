@@ -16,6 +16,9 @@ operations! {
     "administration";
 
     /// List the approvals of all partitions, ordered by id.
+    ///
+    /// The list contains summaries. Get an approval by its id to see the action's arguments. If the
+    /// actions are large, a page can be shorter than `limit` although more approvals follow.
     ListApprovals: GET "/v1/approvals" query: ApprovalQuery, -> ApprovalList, Review in (query.tenant);
 
     /// Show an approval and the exact action under review.
@@ -121,7 +124,8 @@ pub struct ApprovalView {
     /// The user's latest message in this session before the action, if the audit trail stores it.
     /// Only the operation that shows a single approval returns it.
     pub user_message: Option<String>,
-    /// The exact action under review, in the same format as the body of an audit entry.
+    /// The exact action under review, in the same format as the body of an audit entry. In a list,
+    /// it has only `tenant`, `agent`, `session`, `user`, `kind` and `name`.
     #[schema(value_type = Option<Object>)]
     pub action: Option<crate::json::Json>,
     /// The summary of the action under review.
@@ -153,7 +157,8 @@ pub struct ApprovalView {
     pub scope: Option<ApprovalScope>,
     /// Number of actions that the approval can still allow. Present only in the state `approved`.
     pub uses_left: Option<u32>,
-    /// What an always-allow grant for this approval would cover. Absent if none can be created.
+    /// What an always-allow grant for this approval would cover. Absent in a list, and if none can be
+    /// created.
     pub grantable: Option<GrantScope>,
     /// True if the same answer (approve or deny) had already been recorded. `decided_in` then
     /// refers to the audit record of the earlier answer.

@@ -31,7 +31,7 @@ pub struct ActionSummary {
     #[serde(skip_serializing_if = "is_default")]
     pub amounts_omitted: u64,
     /// True if the arguments are too complex to summarize, so that there may be more targets and
-    /// amounts than are counted.
+    /// amounts than are counted. In a list of approvals, it is also true if a secret was redacted.
     #[serde(skip_serializing_if = "is_default")]
     pub incomplete: bool,
 }

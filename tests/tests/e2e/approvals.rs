@@ -53,6 +53,7 @@ fn pages_of_large_actions_are_cut_by_bytes_without_skipping_any() {
     }
 
     for (path, items, id) in [
+        ("/v1/approvals?tenant=bank", "approvals", "id"),
         ("/v1/audit/entries?tenant=bank&kind=decision", "entries", "decision_id"),
         ("/v1/audit/entries?tenant=bank&kind=decision&order=asc", "entries", "decision_id"),
     ] {
@@ -146,7 +147,8 @@ async fn slow_an_approval_survives_its_leader_and_can_be_used_only_once() {
     let id = escalated.approval.expect("an approval").id.to_string();
     let waits = ok(&cluster, 2, &["approval", "list", "--tenant", "bank"]);
     assert_eq!((&waits["approvals"][0]["id"], &waits["missing_partitions"]), (&json!(id), &json!([])));
-    assert_eq!(waits["approvals"][0]["action"]["args"]["amount"], 5_000);
+    assert!(waits["approvals"][0]["action"]["args"].is_null(), "a list has only summaries");
+    assert_eq!(ok(&cluster, 2, &["approval", "show", &id])["action"]["args"]["amount"], 5_000);
 
     let approve = ["approval", "approve", &id, "--approver", "ann", "--reason", "agreed"];
     assert_eq!(ok(&cluster, 3, &approve)["state"], "approved");

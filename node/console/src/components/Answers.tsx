@@ -23,12 +23,10 @@ export function sendAnswer(id: string, verb: Verb, body: { approver: string; rea
 }
 
 /** Marks a request that should not be approved from its summary alone. */
-export function Caution({ of: { source, summary, action } }: { of: View }) {
+export function Caution({ of: { source, summary } }: { of: View }) {
   if (source) return <Badge tone="bad">possible prompt injection</Badge>;
   const isPartial = !summary || summary.incomplete || !!summary.targets_omitted || !!summary.amounts_omitted;
-  return (
-    (isPartial || JSON.stringify(action ?? "").includes("[SECRET")) && <Badge tone="warn">incomplete summary</Badge>
-  );
+  return (isPartial || JSON.stringify(summary).includes("[SECRET")) && <Badge tone="warn">incomplete summary</Badge>;
 }
 
 function describe({ summary, user }: View): string {
