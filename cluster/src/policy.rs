@@ -1,12 +1,9 @@
 //! API handlers for policy bundles. A bundle is one version of a set of Cedar policies.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use hex::FromHex;
-use tokio::sync::OwnedMutexGuard;
 
-use nethical_env::timeout;
 use nethical_policy::digest_of;
 use nethical_policy::layer::{Layered, names_base};
 use nethical_protocol::api::*;
@@ -34,9 +31,6 @@ pub(crate) mod layering;
 pub mod replay;
 pub mod tenants;
 
-/// Maximum time that a request waits for other draft checks and replays to finish.
-const QUEUE_WAIT_MAX: Duration = Duration::from_secs(10);
-
 /// Manages policy bundles, and tests them by replaying recorded decisions.
 pub struct Policies {
     pub topology: Arc<TopologyWatch>,
@@ -44,26 +38,9 @@ pub struct Policies {
     pub rules: Arc<Rules>,
     pub control: Arc<ControlClient>,
     pub reader: Arc<AuditReader>,
-    /// A lock that is held while a draft bundle is checked or a bundle is compiled for a replay, so
-    /// that only one such operation runs at a time.
-    pub draft_turn: Arc<tokio::sync::Mutex<()>>,
-}
-
-impl Policies {
-    /// Acquires the lock for a read-only request that validates a bundle. Such requests run one at
-    /// a time, because they share the validation sandbox with policy changes and must not crowd
-    /// those changes out.
-    async fn acquire_slot(&self) -> Result<OwnedMutexGuard<()>, Problem> {
-        let turn = timeout(&*self.reader.env.clock, QUEUE_WAIT_MAX, self.draft_turn.clone().lock_owned()).await;
-        turn.ok_or_else(|| {
-            Problem::new(
-                Code::Overloaded,
-                "this node is busy validating other policy bundles; try again \
-                later",
-            )
-            .retry_after_ms(1_000)
-        })
-    }
+    /// Limits draft checks and replays to one slot of the blocking pool. The job owns the guard, because
+    /// it keeps running if the client disconnects. Policy changes do not take this lock.
+    pub draft_slot: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Registers the API handlers for policy bundles.

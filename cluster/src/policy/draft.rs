@@ -24,8 +24,8 @@ const BLOCKS_EVERYTHING: &str = "This bundle was tested with one benign action o
 
 /// Checks a draft of a tenant's bundle, or of the cluster's bundle if `tenant` is `None`.
 ///
-/// A node checks one draft at a time. The draft is first validated in the sandbox. If it is valid,
-/// it is then evaluated on the blocking pool.
+/// The draft is first validated in the sandbox. If it is valid, it is then evaluated on the
+/// blocking pool.
 ///
 /// # Errors
 /// Returns `overloaded`, `too-large`, `unknown-tenant`, or the validation error of a malformed
@@ -41,7 +41,6 @@ pub async fn check(policy: Arc<Policies>, tenant: Option<String>, draft: PolicyD
     }
     check_bytes("the bundle", &draft.text, POLICY_BYTES_MAX)?;
 
-    let turn = policy.acquire_slot().await?;
     let expanded = layering::expand(&policy.rules.view(), tenant.as_deref(), &draft.text);
     let base = expanded.as_ref().ok().and_then(|text| Layered::of(text).base);
     let validated = match expanded {
@@ -55,9 +54,13 @@ pub async fn check(policy: Arc<Policies>, tenant: Option<String>, draft: PolicyD
         }
     };
 
-    // Move the lock guard into the task, so that it stays held even if the request is cancelled.
     let pool = policy.reader.env.blocking_pool.clone();
-    let checked = run_blocking(&*pool, move || (evaluate_draft(&policy, tenant, &valid, action), turn).0).await;
+    let slot = policy.draft_slot.clone().lock_owned().await;
+    let work = move || {
+        let _slot = slot;
+        evaluate_draft(&policy, tenant, &valid, action)
+    };
+    let checked = run_blocking(&*pool, work).await;
     let failed = || Problem::new(Code::Internal, "internal error: failed to check the draft policy");
     Ok(PolicyCheck { base, ..checked.ok_or_else(failed)?? })
 }

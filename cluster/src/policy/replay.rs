@@ -17,6 +17,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::OwnedMutexGuard;
+
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
 use nethical_audit_store::body::BodyV1;
 use nethical_env::run_blocking;
@@ -53,10 +55,9 @@ type ReplayCursor = (GroupId, Option<u64>);
 /// Replays one page of recorded decisions against the candidate bundle `text`.
 pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> Result<ReplayPage, Problem> {
     let tenant = query.tenant.as_deref();
-    let turn = policy.acquire_slot().await?;
     let candidate = policy.control.validator().validate(Owner::of(tenant), &text).await?;
-    let (mut page, groups) = Page::of(&policy, tenant, candidate).await?;
-    drop(turn);
+    let slot = policy.draft_slot.clone().lock_owned().await;
+    let (mut page, groups) = Page::of(&policy, tenant, candidate, Some(slot)).await?;
     page.out.lost_records = policy.topology.now().lost_records(&groups, query.from_ns);
 
     let start = place_of(query.cursor.as_deref(), &groups)?;
@@ -132,7 +133,9 @@ async fn replay_batch(
     time_left: Duration,
 ) -> Result<Batch, Problem> {
     let clock = policy.reader.env.clock.clone();
+    let slot = policy.draft_slot.clone().lock_owned().await;
     let work = move || {
+        let _slot = slot;
         let deadline = clock.now() + time_left;
         let mut batch = Batch { page, read: 0, is_stuck: records.is_empty(), time_left };
         for (leaf, opened) in &records {
@@ -178,11 +181,12 @@ struct Page {
 
 impl Page {
     /// Compiles the candidate, and returns an empty page together with the partitions to read.
-    /// `tenant` is `None` for a cluster bundle.
+    /// `tenant` is `None` for a cluster bundle. `slot` is held until the compilation ends.
     async fn of(
         policy: &Policies,
         tenant: Option<&str>,
         candidate: ValidBundle,
+        slot: Option<OwnedMutexGuard<()>>,
     ) -> Result<(Self, Vec<GroupId>), Problem> {
         let (tenant, groups) = match tenant {
             None => (None, policy.topology.partitions().collect::<Vec<GroupId>>()),
@@ -192,7 +196,11 @@ impl Page {
             }
         };
         let prepared = policy.prepared.clone();
-        let compiled = run_blocking(&*policy.reader.env.blocking_pool, move || candidate.compile(&prepared)).await;
+        let work = move || {
+            let _slot = slot;
+            candidate.compile(&prepared)
+        };
+        let compiled = run_blocking(&*policy.reader.env.blocking_pool, work).await;
         let bundle = compiled.ok_or_else(|| Problem::new(Code::Internal, "failed to compile the policy bundle"))??;
         Ok((Self { bundle, tenant, view: policy.rules.view(), out: ReplayPage::default() }, groups))
     }

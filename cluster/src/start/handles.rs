@@ -194,7 +194,7 @@ impl NodeHandles {
             membership = Membership { uses: env, options, topology, keyring, clock_monitor, machine, rpc, rules, keys,
                 context, replicas, control, signer; owns: started, cluster_id;
                 defaults: refusal, bootstrap_responders, ready, round_trips, lag; }
-            policy = Policies { uses: topology, prepared, rules, control, reader; defaults: draft_turn; }
+            policy = Policies { uses: topology, prepared, rules, control, reader; defaults: draft_slot; }
             quota = Quota { uses: env, options, topology, rules, replicas, control, reader, holds;
                 defaults: shortfalls; }
             notifications = Notifications { uses: env, options, topology, keyring, rules, replicas, control, reader,

@@ -5,14 +5,12 @@
 //! |---|---|---|
 //! | requests per address | block list, bans and a rate limit | [`bans`], [`Admission::admit_address`] |
 //! | connections and unread responses | the client that uses the most is disconnected | [`connections`] |
-//! | request bytes, batched actions and bulk reads | a fair share per tenant | [`fair_share`] |
+//! | request bytes and batched actions | a fair share per tenant | [`fair_share`] |
+//! | administrative operations | a few permits per tenant | [`operations`] |
 //! | CPU time spent outside decisions | a rate limit per credential and per tenant | [`cpu`] |
 //! | actions | a queue per tenant, which throttles floods and sheds by queueing delay | [`rates`] |
 //! | the runtime's run queue | actions and TLS handshakes are paced while it is long | [`pacer`] |
 //! | the cluster's internal queues | a congested node limits each tenant's actions in progress | [`window`] |
-//!
-//! A *bulk read* is a status request or any request that needs the `read` permission, such as an
-//! audit query.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -34,18 +32,14 @@ mod codel;
 pub mod connections;
 pub mod cpu;
 pub mod fair_share;
+pub mod operations;
 pub mod pacer;
 pub mod rates;
 mod window;
 
 use cpu::CpuLimiter;
+use operations::OperationLimiter;
 use rates::Rates;
-
-/// Maximum number of bulk reads that a node serves concurrently. Additional reads wait, so that one
-/// caller's queries do not delay other callers' decisions.
-const READS_MAX: usize = 64;
-/// Maximum time that a bulk read waits for a permit.
-const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The operator's settings for admission control.
 #[derive(Debug, Clone, Default)]
@@ -75,7 +69,8 @@ pub struct Admission {
     /// The memory budget, in bytes, for requests in flight.
     pub request_bytes: Arc<FairShare>,
     batched_actions: Arc<FairShare>,
-    reads: Arc<FairShare>,
+    /// Per-tenant limits on concurrent administrative operations.
+    pub operations: OperationLimiter,
     addresses: RateLimiter<IpAddr>,
     clock: Arc<dyn Clock>,
 }
@@ -88,7 +83,7 @@ impl Admission {
             cpu: CpuLimiter::new(floods, clock.clone()),
             request_bytes: FairShare::new(BODIES_BYTES_MAX),
             batched_actions: FairShare::new(BATCHED_ACTIONS_MAX),
-            reads: FairShare::new(READS_MAX),
+            operations: OperationLimiter::default(),
             addresses: RateLimiter::new(Duration::from_secs(1)),
             settings,
             bans,
@@ -150,30 +145,6 @@ impl Admission {
             have finished";
         let crowded = || Problem::new(Code::Overloaded, detail).retry_after_ms(200);
         (items > 1).then(|| self.batched_actions.take(&holder_of(caller, None), items).ok_or_else(crowded)).transpose()
-    }
-
-    /// Waits for a permit to run a bulk read. The permit is released when the returned guard is
-    /// dropped.
-    ///
-    /// # Errors
-    /// Returns `overloaded` if no permit becomes available within 10 seconds.
-    pub async fn admit_read(&self, caller: &Caller) -> Result<impl Sized + use<'_>, Problem> {
-        let holder = holder_of(caller, None);
-        let turn = async {
-            // Wait for the rate limit first, so that a throttled reader does not hold a permit
-            // while it waits.
-            let open = if caller.tenant.is_some() { Some(self.rates.read(&holder).await) } else { None };
-            (open, self.reads.wait(&holder, 1).await)
-        };
-        let crowded = |_| {
-            Problem::new(
-                Code::Overloaded,
-                "this node has too many queued queries; retry \
-            shortly",
-            )
-            .retry_after_ms(1_000)
-        };
-        tokio::time::timeout(READ_TIMEOUT, turn).await.map_err(crowded)
     }
 }
 

@@ -159,22 +159,30 @@ impl Authorized {
         self.service.refused(&RefusedCall { route, address, credential, ..call }.about(tenant, agent));
     }
 
-    /// Authorizes and executes an operation.
+    /// Waits for one of the tenant's permits, then authorizes and executes an operation.
     ///
     /// # Errors
-    /// Returns `forbidden` if the caller's address is blocked, or any error from the service's
-    /// `call` method.
+    /// Returns `forbidden` if the caller's address is blocked, `overloaded` if the wait times out, or
+    /// any error from the service's `call` method.
     pub async fn call<O: Operation>(&self, operation: O) -> Result<O::Response, Problem> {
-        // Check the address on every call, because a live audit stream continues long after its
-        // request was admitted.
-        self.check_address(self.origin.address)?;
-        self.service.call(&self.caller, operation).await
+        let response = self.call_erased(Box::new(operation)).await?;
+        Ok(*response.downcast().expect("an operation returns its own response type"))
     }
 
     /// Like [`Authorized::call`], but for an operation of any type. It returns the same errors.
     pub async fn call_erased(&self, operation: Box<dyn ErasedOperation>) -> Result<ErasedResponse, Problem> {
         self.check_address(self.origin.address)?;
+        let route = operation.route();
+        let _permit = self.admission.operations.admit(&self.caller, route).await?;
         self.service.call_erased(&self.caller, operation).await
+    }
+
+    /// Like [`Authorized::call`], but for a live audit stream, which already holds a permit of its own.
+    pub async fn call_from_tail<O: Operation>(&self, operation: O) -> Result<O::Response, Problem> {
+        // Check the address on every call, because the stream continues long after its request was
+        // admitted.
+        self.check_address(self.origin.address)?;
+        self.service.call(&self.caller, operation).await
     }
 
     /// Checks that the caller of a long-lived stream still has a valid credential, and that its

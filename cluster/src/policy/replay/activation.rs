@@ -50,7 +50,7 @@ pub async fn check(policy: &Policies, tenant: Option<&str>, candidate: ValidBund
     if tenant.is_some_and(|name| policy.rules.view().tenant(name).is_none()) {
         return Tally::default().judge();
     }
-    let (candidate, groups) = Page::of(policy, tenant, candidate).await?;
+    let (candidate, groups) = Page::of(policy, tenant, candidate, None).await?;
     let clock = policy.reader.env.clock.clone();
     let mut sampler = Sampler {
         present: present(&candidate),

@@ -44,8 +44,6 @@ const TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// The weight of the smallest part into which a flood's batch is split. Smaller parts would cost much
 /// more CPU time per action, so throttling would add to the congestion that it should relieve.
 const PART_WEIGHT_MIN: u64 = 32;
-/// The weight of an audit query, where a small action weighs 1.
-const READ_WEIGHT: u64 = 32;
 /// The load that a request counts as while it waits for CPU time, in units of one small action.
 const THROTTLED_WEIGHT: u64 = 8;
 /// Idle queues and windows are evicted once there are more than this many.
@@ -156,22 +154,6 @@ impl Rates {
                 }
                 state.next = self.clock.now().saturating_sub(SLACK).max(state.next) + cost_of(1, rate);
             }
-        }
-        open.started_at = Some(self.clock.now());
-        open
-    }
-
-    /// Waits until an audit query may run. The query counts as in flight until the returned guard
-    /// is dropped. Queries have their own queue, so they never wait behind the tenant's actions.
-    pub async fn read(&self, holder: &str) -> impl Sized + use<'_> {
-        let holder: Arc<str> = format!("readers of {holder}").into();
-        let now = self.clock.now();
-        let mut open = self.open(holder.clone(), READ_WEIGHT, now);
-        if let Some(rate) = self.floods.rate(&holder)
-            && let Some(line) = self.line(&holder, now)
-        {
-            let _turn = line.lock().await;
-            self.clock.sleep(cost_of(READ_WEIGHT, rate)).await;
         }
         open.started_at = Some(self.clock.now());
         open

@@ -7,6 +7,7 @@
 //! because they reveal who did what and when.
 
 use nethical_audit::publish::Resource;
+use nethical_protocol::api::{ListEntries, Operation};
 use nethical_protocol::control::caller::Permission;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::GroupId;
@@ -54,6 +55,8 @@ const ENTRIES_CACHE: &str = "private, max-age=31536000, immutable";
 /// Handles `GET /v1/audit/checkpoint/{partition}`, which returns a C2SP signed note.
 pub async fn checkpoint(call: Call) -> Handled {
     let group = call.parsed("partition")?;
+    // Share the permits of the other audit reads.
+    let _permit = call.server.admission.operations.admit(&call.caller, &ListEntries::ROUTE).await?;
     Ok(Reply::text("text/plain; charset=utf-8", call.api.service.checkpoint(group).await?))
 }
 

@@ -34,7 +34,7 @@ use tower_http::compression::predicate::{DefaultPredicate, Predicate, SizeAbove}
 use tower_http::decompression::{DecompressionBody, RequestDecompression};
 use tracing::{Instrument, Span};
 
-use nethical_protocol::api::{BodyKind, GetStatus, Operation, Route};
+use nethical_protocol::api::{BodyKind, Route};
 use nethical_protocol::control::caller::{Caller, Permission, Role, forbidden};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::{BODY_BYTES_MAX, OBSERVATION_BYTES_MAX, POLICY_BYTES_MAX};
@@ -242,9 +242,6 @@ async fn read(admitted: Admitted, request: Request) -> Handled {
     // Mark the connection as busy only now that the complete request has arrived. While the client
     // is still sending, the connection counts as idle.
     let _work = parts.extensions.get::<Link>().map(|link| link.permit.work());
-    let is_bulk_read =
-        matches!(route.permission, Some(Permission::Read | Permission::Review)) || route.name == GetStatus::ROUTE.name;
-    let _turn = if is_bulk_read { Some(server.admission.admit_read(&api.caller).await?) } else { None };
     let body_bytes = bytes.len();
     let handled = pin!(async { routed.handle(Call::new(admitted, parts, bytes).await?).await });
     api.parse(body_bytes, handled).await

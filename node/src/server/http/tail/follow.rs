@@ -83,7 +83,7 @@ impl TailFollower {
         stop: Stop,
         permit: TailPermit,
     ) -> Result<Self, Problem> {
-        let page = api.call(ListEntries { query: query.clone() }).await?;
+        let page = api.call_from_tail(ListEntries { query: query.clone() }).await?;
         let mut beat = tokio::time::interval(intervals.beat);
         beat.reset();
         let mut follow = Self {
@@ -178,7 +178,7 @@ impl TailFollower {
                 tokio::select! {
                     biased;
                     () = answer.closed() => {}
-                    page = api.call(ListEntries { query }) => drop(answer.send(page)),
+                    page = api.call_from_tail(ListEntries { query }) => drop(answer.send(page)),
                 }
             });
             page.await.unwrap_or_else(|_| Err(Problem::new(Code::NotReady, "the node is shutting down")))
