@@ -175,10 +175,15 @@ impl nethical_env::BlockingPool for RealBlockingPool {
     fn run(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
         let permits = self.permits.clone();
         Box::pin(async move {
-            let _held = permits.acquire_owned().await;
+            let permit = permits.acquire_owned().await;
+            // The job owns the permit, because it keeps running if the caller is cancelled.
+            let job = move || {
+                work();
+                drop(permit);
+            };
             // A panic in `work` can be ignored here, because the caller detects that no result was
             // sent.
-            let _ = tokio::task::spawn_blocking(work).await;
+            let _ = tokio::task::spawn_blocking(job).await;
         })
     }
 }
