@@ -47,7 +47,7 @@ pub struct LeaderContext {
     pub keys: Arc<Keys>,
     pub agent_names: Arc<AgentNames>,
     pub detector: Arc<ExternalDetector>,
-    pub scheduler: Scheduler,
+    pub scheduler: Arc<Scheduler>,
 }
 
 impl LeaderContext {

@@ -119,11 +119,10 @@ fn filter(level: &str) -> String {
 }
 
 /// Returns the number of worker threads: `TOKIO_WORKER_THREADS` if it is set, and otherwise one per
-/// core. The minimum is two, so that one thread can send Raft heartbeats while another evaluates an
-/// action.
+/// core. The default is at least two, so that one thread can send Raft heartbeats while another is busy.
 fn worker_threads() -> usize {
     let given = std::env::var("TOKIO_WORKER_THREADS").ok().and_then(|count| count.parse::<usize>().ok());
-    given.unwrap_or_else(|| std::thread::available_parallelism().map_or(2, std::num::NonZero::get)).max(2)
+    given.unwrap_or_else(|| std::thread::available_parallelism().map_or(2, std::num::NonZero::get).max(2)).max(1)
 }
 
 async fn serve(config: &NodeConfig, shared: Settings) -> anyhow::Result<Ended> {
@@ -353,8 +352,7 @@ fn env(
         the audit log)",
     )?);
     let blocking_pool = Arc::new(nethical_os::disk::RealBlockingPool::default());
-    let evaluation_pool = Arc::new(nethical_os::disk::RealBlockingPool::new(worker_threads()));
-    let small_evaluation_pool = Arc::new(nethical_os::disk::RealBlockingPool::new(worker_threads()));
+    let evaluation_pool = Arc::new(nethical_os::disk::RealBlockingPool::new(worker_threads() + 1));
     let policy_sandbox = Arc::new(crate::policy_sandbox::new(clock.clone()));
     let backup = config.backup_location().map(|location| backup::open_stores(&location, &clock)).transpose()?;
     let scope = scope.clone();
@@ -374,7 +372,6 @@ fn env(
             directory,
             blocking_pool,
             evaluation_pool,
-            small_evaluation_pool,
             policy_sandbox,
             backup,
         },

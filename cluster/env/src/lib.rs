@@ -51,11 +51,9 @@ pub struct Env {
     pub directory: Arc<dyn Directory>,
     /// Runs long computations outside the async worker threads.
     pub blocking_pool: Arc<dyn BlockingPool>,
-    /// Runs the evaluation of actions that contain long strings. This pool is separate from
+    /// Runs the evaluation of actions. This pool is separate from
     /// `blocking_pool`, so that decisions never wait for maintenance work.
     pub evaluation_pool: Arc<dyn BlockingPool>,
-    /// Evaluates the small actions of tenants whose recent evaluations were slow.
-    pub small_evaluation_pool: Arc<dyn BlockingPool>,
     /// The sandbox in which untrusted policy bundles are validated.
     pub policy_sandbox: Arc<dyn sandbox::Sandbox>,
     /// The object stores for the cluster's backup, if a backup is configured.
@@ -345,6 +343,11 @@ pub trait KeyringFile: Send + Sync {
 pub trait BlockingPool: Send + Sync {
     /// Runs the work concurrently with the node's other tasks.
     fn run(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
+
+    /// Returns the number of jobs that can run at the same time.
+    fn threads(&self) -> usize {
+        1
+    }
 }
 
 /// A [`BlockingPool`] that runs work immediately on the calling thread. It is meant for the

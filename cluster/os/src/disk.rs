@@ -155,13 +155,14 @@ pub struct DirectoryLock {
 /// Runs long work on blocking threads, by default at most two jobs at a time.
 pub struct RealBlockingPool {
     permits: Arc<Semaphore>,
+    jobs_max: usize,
 }
 
 impl RealBlockingPool {
     /// Creates a pool that runs at most `jobs_max` jobs at a time. Further jobs wait in arrival
     /// order.
     pub fn new(jobs_max: usize) -> Self {
-        Self { permits: Arc::new(Semaphore::new(jobs_max)) }
+        Self { permits: Arc::new(Semaphore::new(jobs_max)), jobs_max }
     }
 }
 
@@ -172,6 +173,10 @@ impl Default for RealBlockingPool {
 }
 
 impl nethical_env::BlockingPool for RealBlockingPool {
+    fn threads(&self) -> usize {
+        self.jobs_max
+    }
+
     fn run(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
         let permits = self.permits.clone();
         Box::pin(async move {

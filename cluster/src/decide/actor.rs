@@ -3,6 +3,9 @@
 //! the audit record (its *body*) and proposes a command to Raft. Actors never modify replicated
 //! state. That state changes only when a committed command is applied.
 //!
+//! The evaluation itself needs a slot of the node's [fair queue](super::scheduler). The actor has at most
+//! one job there, and collects the actions that arrive meanwhile for the next job.
+//!
 //! An evaluation that misses an update of its session would be rejected as stale. While such an
 //! update is being replicated, the actor therefore *pauses* that session and continues with the others.
 //!
@@ -18,24 +21,24 @@ use std::time::Duration;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent};
-use nethical_ledger::command::{ActorKeys, HeaderV1};
+use nethical_ledger::command::ActorKeys;
 use nethical_ledger::outcome::OutcomeV1;
-use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, Slot};
 use nethical_protocol::limits::STALE_RETRIES_MAX;
 use nethical_protocol::sometimes;
 use nethical_raft::group::ProposeError;
 
-use crate::decide::LeaderContext;
 use crate::decide::actor::command::BuiltCommand;
+use crate::decide::actor::evaluate::{Evaluation, EvaluationJob};
 use crate::decide::actor::repeated_denials::DenialCache;
-use crate::decide::actor::request::{ActionRequest, ActorReply, Envelope, Message, session_name};
+use crate::decide::actor::request::{ActionRequest, ActorReply, Envelope, session_name};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::agent_names::NameSighting;
 use crate::decide::apply::AppliedCommand;
 use crate::decide::grounds::Grounds;
 use crate::decide::propose::{Proposal, ProposalResult};
+use crate::decide::scheduler::{JobClass, SMALL_BYTES_MAX};
 
 pub mod agents;
 mod canonical;
@@ -43,6 +46,7 @@ pub mod command;
 pub mod content;
 mod costs;
 pub mod dry_runs;
+mod evaluate;
 mod gate;
 pub mod grants;
 pub mod lease_requests;
@@ -56,6 +60,21 @@ pub mod supervisor;
 pub mod term;
 pub mod waiting;
 
+/// Maximum number of actions in one job. No more than this fit into a time slice.
+const JOB_ACTIONS_MAX: usize = 64;
+
+/// A message to an agent's actor.
+pub enum Message {
+    /// Decide an action.
+    Decide(Envelope),
+    /// The actor's job has returned from the fair queue.
+    Evaluated(Box<EvaluationJob>),
+    /// The command that updates the session with this name has been applied or has failed.
+    ResumeSession(String),
+}
+
+impl ractor::Message for Message {}
+
 /// The ractor [`Actor`] implementation for an agent. All of its state is in [`AgentState`].
 pub struct AgentActor;
 
@@ -63,7 +82,10 @@ pub struct AgentActor;
 pub struct AgentState {
     leader_state: Arc<LeaderState>,
     denials: Arc<DenialCache>,
-    builder: command::Builder,
+    /// The actor's job, unless it is in the fair queue.
+    job: Option<Box<EvaluationJob>>,
+    /// The requests for the next jobs, in order.
+    backlog: VecDeque<Envelope>,
     /// Whether the agent's name has been added to this node's directory of agent names.
     is_named: Arc<AtomicBool>,
     /// The paused sessions by name, with their waiting requests. The requests' permits bound the queues.
@@ -77,11 +99,13 @@ impl Actor for AgentActor {
 
     async fn pre_start(
         &self,
-        _myself: ActorRef<Message>,
+        myself: ActorRef<Message>,
         leader_state: Arc<LeaderState>,
     ) -> Result<AgentState, ActorProcessingErr> {
-        let (denials, builder, is_named, paused) = Default::default();
-        Ok(AgentState { leader_state, denials, builder, is_named, paused })
+        let denials = Arc::<DenialCache>::default();
+        let job = Some(Box::new(EvaluationJob::new(leader_state.clone(), denials.clone(), myself)));
+        let (backlog, is_named, paused) = Default::default();
+        Ok(AgentState { leader_state, denials, job, backlog, is_named, paused })
     }
 
     async fn handle(
@@ -91,115 +115,113 @@ impl Actor for AgentActor {
         state: &mut AgentState,
     ) -> Result<(), ActorProcessingErr> {
         match message {
-            Message::Decide(envelope) => state.process(myself, envelope).await,
-            Message::ResumeSession(session) => {
-                // If one of these requests pauses the session again, the rest return to its queue.
-                for envelope in state.paused.remove(&session).unwrap_or_default() {
-                    state.process(myself.clone(), envelope).await?;
-                }
-                Ok(())
-            }
+            Message::Decide(envelope) => state.enqueue(envelope),
+            Message::Evaluated(job) => state.receive_job(&myself, job)?,
+            Message::ResumeSession(session) => state.resume(&session),
         }
+        state.submit_job().await;
+        Ok(())
     }
 }
 
 impl AgentState {
-    /// Evaluates and proposes a request, or queues it if its session is paused.
-    async fn process(&mut self, myself: ActorRef<Message>, mut envelope: Envelope) -> Result<(), ActorProcessingErr> {
-        let Some(request) = envelope.request_mut() else { return Ok(()) };
-        if let Some(queue) = self.paused.get_mut(session_name(&request.action)) {
-            // A stale request goes before the new ones, which may depend on its update.
-            let is_new = |queued: &mut Envelope| queued.request_mut().is_some_and(|queued| queued.stale == 0);
-            let position = if request.stale > 0 { queue.iter_mut().position(is_new) } else { None };
-            queue.insert(position.unwrap_or(queue.len()), envelope);
-            return Ok(());
-        }
-        if let Some(pending) = request.pending_scan.take() {
-            request.scan = pending.finish().await.map(Arc::new);
+    fn enqueue(&mut self, mut envelope: Envelope) {
+        envelope.start_waiting(self.leader_state.now());
+        if envelope.request().stale == 0 {
+            return self.backlog.push_back(envelope);
         }
 
-        let LeaderContext { env, scheduler, .. } = &**self.leader_state.context();
-        let action = &request.action;
-        if scheduler.must_offload(&*env.clock, &action.tenant, action.text_bytes()) {
-            // Offloading is rare. Box its future, so that it does not enlarge the future of every actor.
-            return Box::pin(self.decide_in_pool(action.clone(), myself, envelope)).await;
-        }
-        self.decide(myself, envelope);
-        Ok(())
+        // A stale request goes before the new ones, which may depend on its update.
+        let queue = self.paused.get_mut(envelope.session()).unwrap_or(&mut self.backlog);
+        let last_stale = queue.iter().rposition(|queued| queued.request().stale > 0);
+        queue.insert(last_stale.map_or(0, |index| index + 1), envelope);
     }
 
-    /// Returns a `denial-repeated` error if the action repeats a cached denial that is still valid.
-    fn repeated(&self, request: &ActionRequest) -> Option<Problem> {
-        if self.denials.is_empty() {
-            return None;
+    /// Returns a paused session's requests to the front of the backlog.
+    fn resume(&mut self, session: &str) {
+        for mut envelope in self.paused.remove(session).unwrap_or_default().into_iter().rev() {
+            envelope.start_waiting(self.leader_state.now());
+            self.backlog.push_front(envelope);
         }
-        let key = content::request_key(&request.tenant, &request.action);
-        let actor = command::actor_keys(&request.tenant, &request.action.agent);
-        let found =
-            self.denials.lookup(&self.leader_state.machine().lock().ledger, &actor, &key, self.leader_state.now());
-        let (of, wait) = found?;
-        self.leader_state.repeats.count(actor, pseudonym::user_id(&request.tenant, &request.action.user), of);
-        Some(repeated_denials::problem(of, wait))
     }
 
-    /// Evaluates a request. Returns its command and the monotonic time at which the evaluation
-    /// began.
-    fn evaluate(&mut self, request: &ActionRequest) -> Result<(BuiltCommand, Duration), Problem> {
-        if self.leader_state.has_ended() {
-            return Err(Problem::new(Code::NotLeader, "the partition's leader has changed; try again"));
+    /// Submits the next small actions, or one large action, unless the job is already in the fair queue.
+    async fn submit_job(&mut self) {
+        let Some(job) = &mut self.job else { return };
+        let mut is_large = false;
+        while !is_large
+            && job.waiting.len() < JOB_ACTIONS_MAX
+            && let Some(mut envelope) = self.backlog.pop_front()
+        {
+            if let Some(queue) = self.paused.get_mut(envelope.session()) {
+                queue.push_back(envelope);
+                continue;
+            }
+
+            // The requests in the job must not wait for a scan or for a large action.
+            let request = envelope.request_mut();
+            let is_next_large = request.action.text_bytes() > SMALL_BYTES_MAX;
+            let is_scanning = request.pending_scan.as_ref().is_some_and(|scan| !scan.0.is_finished());
+            if (is_next_large || is_scanning) && !job.waiting.is_empty() {
+                self.backlog.push_front(envelope);
+                break;
+            }
+
+            if let Some(pending) = request.pending_scan.take() {
+                request.scan = pending.finish().await.map(Arc::new);
+            }
+            // A wait for the detector is not overload.
+            if is_scanning {
+                let now = self.leader_state.now();
+                self.backlog.iter_mut().chain([&mut envelope]).for_each(|waiting| waiting.start_waiting(now));
+            }
+            if !envelope.reject_if_expired(self.leader_state.now()) {
+                is_large = is_next_large;
+                job.waiting.push_back(envelope);
+            }
         }
-        if self.leader_state.now() >= request.deadline {
-            return Err(Problem::new(
-                Code::DeadlineBeforeProposal,
-                "the deadline expired before the action was submitted to the Raft log, so nothing was decided",
-            ));
-        }
-        if let Some(problem) = self.repeated(request) {
-            return Err(problem);
-        }
-        let asked = self.leader_state.now();
-        let LeaderContext { env, scheduler, .. } = &**self.leader_state.context();
-        let build = || self.builder.build(&self.leader_state, request);
-        Ok((scheduler.measure(&*env.clock, &request.action.tenant, request.action.text_bytes(), build)?, asked))
+
+        let Some(job) = self.job.take_if(|job| !job.waiting.is_empty()) else { return };
+        let class = JobClass {
+            tenant: job.waiting[0].request().tenant.id,
+            is_large,
+            send_buffer: Some(self.leader_state.proposer().send_buffer().clone()),
+            previous_cpu_time: job.cpu_time.unwrap_or_default(),
+        };
+        self.leader_state.context().scheduler.submit(class, job);
     }
 
-    /// Evaluates and proposes an action on a thread of an evaluation pool. The actor waits until
-    /// the command has been proposed, which keeps the agent's actions in order.
+    /// Proposes a job's commands, and returns its remaining requests to the front of the backlog.
     ///
     /// # Errors
-    /// Fails if the evaluation panicked. The actor then terminates as if it had panicked itself.
-    async fn decide_in_pool(
+    /// Fails if an evaluation panicked. The actor then terminates as if it had panicked itself.
+    fn receive_job(
         &mut self,
-        action: Arc<Action>,
-        myself: ActorRef<Message>,
-        envelope: Envelope,
+        myself: &ActorRef<Message>,
+        mut job: Box<EvaluationJob>,
     ) -> Result<(), ActorProcessingErr> {
-        let mut moved = Self {
-            leader_state: self.leader_state.clone(),
-            denials: self.denials.clone(),
-            builder: std::mem::take(&mut self.builder),
-            is_named: self.is_named.clone(),
-            paused: std::mem::take(&mut self.paused),
-        };
-        let work = move || {
-            moved.decide(myself, envelope);
-            moved
-        };
-        let LeaderContext { env, scheduler, .. } = &**self.leader_state.context();
-        let moved = scheduler.offload(&*env.clock, &action.tenant, action.text_bytes(), work).await;
-        *self = moved.ok_or("an offloaded evaluation panicked")?;
+        for (envelope, result) in std::mem::take(&mut job.evaluated) {
+            let request = envelope.into_request();
+            match result {
+                Ok(evaluation) => self.propose(myself.clone(), request, evaluation),
+                Err(problem) => request.settle(ActorReply::Problem(problem)),
+            }
+        }
+        if job.cpu_time.is_err() {
+            return Err("an evaluation panicked".into());
+        }
+
+        while let Some(envelope) = job.waiting.pop_back() {
+            self.backlog.push_front(envelope);
+        }
+        self.job = Some(job);
         Ok(())
     }
 
-    fn decide(&mut self, myself: ActorRef<Message>, envelope: Envelope) {
-        let (mut request, evaluated) = envelope.open(|request| self.evaluate(request));
-        let (BuiltCommand { command, grounds }, asked) = match evaluated {
-            Ok(evaluated) => evaluated,
-            Err(problem) => return request.settle(ActorReply::Problem(problem)),
-        };
+    fn propose(&mut self, myself: ActorRef<Message>, mut request: ActionRequest, evaluation: Evaluation) {
         request.span.propose(&request.action.request_id);
-        let updates_session = matches!(&command.header, HeaderV1::Decide(decide) if decide.marks.is_some());
-        let paused_session = updates_session.then(|| session_name(&request.action).to_owned());
+        let paused_session = evaluation.updates_session().then(|| session_name(&request.action).to_owned());
+        let Evaluation { built: BuiltCommand { command, grounds }, started_at } = evaluation;
         if let Some(session) = &paused_session {
             self.paused.insert(session.clone(), VecDeque::new());
         }
@@ -210,7 +232,7 @@ impl AgentState {
         // The request is attached to the proposal, so that this actor can evaluate it again if the
         // state has changed by the time the command is applied.
         let done = move |result: ProposalResult| {
-            remember(&leader_state, &denials, asked, &result);
+            remember(&leader_state, &denials, started_at, &result);
             report_name(&leader_state, &is_named, &request.action.agent, &result);
             complete(&leader_state, &myself, request, result, grounds);
             if let Some(session) = paused_session {
@@ -218,7 +240,7 @@ impl AgentState {
                 let _ = myself.send_message(Message::ResumeSession(session));
             }
         };
-        let proposal = Proposal { command, done: Box::new(done) };
+        let proposal = Proposal::new(command, Box::new(done));
         if let Err(refused) = self.leader_state.proposer().propose(proposal) {
             let full = "the partition is overloaded: its queue of pending writes is full; try again later";
             (refused.done)(Err(ProposeError::Refused(Problem::new(Code::Overloaded, full).retry_after_ms(200))));

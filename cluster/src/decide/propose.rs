@@ -32,6 +32,7 @@ use nethical_raft::types::Reply;
 use crate::decide::apply::AppliedEntry;
 use crate::decide::propose::pacing::Pacing;
 use crate::decide::propose::queue::Queue;
+use crate::decide::scheduler::SendBuffer;
 use crate::runtime::log_time::LogTimeStamper;
 
 mod pacing;
@@ -62,6 +63,15 @@ pub struct Proposal {
     /// Called when the command has been applied on this node, when it has failed, or when it is
     /// clear that its outcome will remain unknown.
     pub done: Done,
+    /// The encoded size of the command.
+    bytes: usize,
+}
+
+impl Proposal {
+    /// Creates a proposal whose result is passed to `done`.
+    pub fn new(command: CommandV1, done: Done) -> Self {
+        Self { bytes: encoded_bytes(&command), command, done }
+    }
 }
 
 /// Handle for proposing commands to a partition's log during one leadership term. Cheap to clone.
@@ -69,6 +79,7 @@ pub struct Proposal {
 pub struct Proposer {
     orders: mpsc::Sender<Proposal>,
     tenants: mpsc::Sender<Proposal>,
+    send_buffer: Arc<SendBuffer>,
 }
 
 impl Proposer {
@@ -80,6 +91,7 @@ impl Proposer {
         stamp: LogTimeStamper,
         version: VersionStamper,
         clock: Arc<dyn Clock>,
+        send_buffer: Arc<SendBuffer>,
     ) -> Self {
         let (orders, arriving) = mpsc::channel(ADMIN_COMMANDS_QUEUED_MAX);
         let (tenants, of_tenants) = mpsc::channel(WAITING_PER_GROUP_MAX);
@@ -91,12 +103,18 @@ impl Proposer {
             stamp,
             version,
             clock,
+            send_buffer: send_buffer.clone(),
             pacing: Pacing::default(),
             had_company: false,
             carried: None,
         };
         scope.spawn(batcher.run());
-        Self { orders, tenants }
+        Self { orders, tenants, send_buffer }
+    }
+
+    /// Returns the counter of the queued commands' bytes.
+    pub fn send_buffer(&self) -> &Arc<SendBuffer> {
+        &self.send_buffer
     }
 
     /// Returns the number of queued commands that the batcher has not received yet.
@@ -108,7 +126,10 @@ impl Proposer {
     /// caller must refuse the request.
     pub fn propose(&self, proposal: Proposal) -> Result<(), Box<Proposal>> {
         let queue = if proposal.command.header.tenant().is_some() { &self.tenants } else { &self.orders };
-        queue.try_send(proposal).map_err(|error| Box::new(error.into_inner()))
+        let Ok(permit) = queue.try_reserve() else { return Err(Box::new(proposal)) };
+        self.send_buffer.add(proposal.bytes);
+        permit.send(proposal);
+        Ok(())
     }
 }
 
@@ -119,6 +140,7 @@ struct Batcher {
     stamp: LogTimeStamper,
     version: VersionStamper,
     clock: Arc<dyn Clock>,
+    send_buffer: Arc<SendBuffer>,
     pacing: Pacing,
     /// Whether the previous entry contained more than one command.
     had_company: bool,
@@ -198,6 +220,7 @@ impl Batcher {
     }
 
     async fn send(&mut self, batch: Batch) -> InFlightBatch {
+        self.send_buffer.remove(batch.bytes);
         let now_ns = self.stamp.next(&*self.clock);
         let entry = EntryV1 { version: (self.version)(), term: self.term, now_ns, commands: batch.commands };
         let capacity = Vec::with_capacity(batch.bytes + 1_024);
@@ -249,7 +272,7 @@ impl Batch {
     /// Adds a command to the batch. Returns the proposal instead if it would make the entry too
     /// large.
     fn push(&mut self, proposal: Proposal) -> Option<Proposal> {
-        let bytes = encoded_bytes(&proposal.command);
+        let bytes = proposal.bytes;
         if !self.commands.is_empty() && self.bytes + bytes > entry_bytes_max() {
             return Some(proposal);
         }
@@ -275,7 +298,7 @@ mod tests {
             let facts = vec![RevisedFact { revision: ControlRevision(1), by: String::new(), fact }];
             let control = ApplyControlV1 { from_rev: ControlRevision(0), to_rev: ControlRevision(1), facts };
             let command = CommandV1 { header: HeaderV1::ApplyControl(control), body: Vec::new() };
-            Proposal { command, done: Box::new(|_| {}) }
+            Proposal::new(command, Box::new(|_| {}))
         };
         let mut batch = Batch::default();
         assert_eq!((0..9).filter(|_| batch.push(proposal()).is_none()).count(), 3);

@@ -216,13 +216,13 @@ impl PartitionReplica {
     ) -> Result<(Arc<crate::decide::apply::AppliedEntry>, usize), Problem> {
         let permit = header.tenant().map(|tenant| leader_state.waiting.enter(tenant)).transpose()?;
         let (tx, rx) = tokio::sync::oneshot::channel();
-        let proposal = Proposal {
-            command: CommandV1 { header, body },
-            done: Box::new(move |result| {
+        let proposal = Proposal::new(
+            CommandV1 { header, body },
+            Box::new(move |result| {
                 drop(permit);
                 let _ = tx.send(result);
             }),
-        };
+        );
         let full = |_| {
             Problem::new(
                 Code::Overloaded,

@@ -1,230 +1,257 @@
-//! Decides where an action is evaluated: directly on an async runtime thread, or on a thread pool.
+//! The node's fair queue, in which all actions wait for their evaluation.
 //!
-//! Most evaluations take less time than a handoff to another thread. A long one on a runtime thread would
-//! delay heartbeats and other tenants' actions, so large actions are *offloaded* to a pool. A small action
-//! can be slow too, for example a shell script whose functions call each other, but this shows only
-//! afterwards. A tenant whose small actions were slow therefore has all its actions offloaded for a while.
+//! The queue is work-conserving: it delays an action only while all *slots* that it may use are busy, or while the
+//! action's partition has a full [`SendBuffer`]. A slot is the right to compute on a thread outside the
+//! async runtime, so a slow evaluation does not delay Raft, holds or health checks. No slot is held
+//! during replication, so the distance between nodes does not matter. [`queue`] defines the order.
 //!
-//! Offloading every action costs more than half of the throughput, so a few outliers on a busy host must not
-//! trigger it. Slowness is therefore detected with a cumulative sum (CUSUM; Page, "Continuous Inspection
-//! Schemes", 1954) of the CPU time above an allowance.
-//!
-//! Small actions have their own pool, because a large action can occupy a thread for over a second. Each
-//! tenant has at most one job in a pool's queue, so each pool serves the tenants round-robin.
+//! Waking a thread costs about as much as evaluating a small action. A slot therefore runs several
+//! jobs of one tenant, for up to one [`TIME_SLICE`].
 
-use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures::future::OptionFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
 
-use nethical_env::{BlockingPool, Clock, run_blocking};
+use nethical_env::{BlockingPool, Clock, Scope, run_blocking};
+use nethical_protocol::ids::KeyedId;
+use nethical_protocol::limits::ENTRY_BYTES_MAX;
 
-/// Maximum text size, in bytes, of an action that is evaluated on a runtime thread. Evaluating this much
-/// ordinary text takes about half a millisecond.
-pub const INLINE_BYTES_MAX: usize = 16 * 1024;
-/// The average CPU time that the evaluations of a tenant's small actions may take.
-const ALLOWANCE: Duration = Duration::from_millis(1);
-/// A tenant is offloaded when its evaluations have exceeded their allowances by this much in total.
-const EXCESS_MAX: Duration = Duration::from_millis(10);
-/// The tenant is offloaded for this multiple of the excess. Its slow evaluations can thus occupy each runtime
-/// thread for about a tenth of the time.
-const OFFLOAD_FACTOR: u32 = 10;
-/// The longest time for which a tenant stays offloaded after its last slow evaluation.
-const OFFLOAD_TIME_MAX: Duration = Duration::from_secs(10);
+use queue::{FairQueue, Slot};
 
-/// Schedules the evaluations of one node. It tracks only tenants that were recently slow or wait for a pool.
+mod queue;
+#[cfg(test)]
+mod tests;
+
+/// Maximum text size, in bytes, of a small action. Evaluating this much ordinary text takes about half a
+/// millisecond, whereas the largest actions can take over a second.
+pub const SMALL_BYTES_MAX: usize = 16 * 1024;
+/// A slot starts no further evaluation after this time. A running evaluation is never interrupted.
+const TIME_SLICE: Duration = Duration::from_millis(4);
+/// The least CPU time that a job is charged. This keeps the queue fair in the simulator, where computing
+/// takes no time.
+const CHARGE_MIN: Duration = Duration::from_micros(50);
+/// How often waiting jobs are checked for expired work.
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(50);
+/// A send buffer with this many bytes is full.
+const SEND_BUFFER_BYTES_MAX: usize = ENTRY_BYTES_MAX / 2;
+
+/// Work that needs a slot.
+pub trait Job: Send {
+    /// Computes on a slot's thread. A job with several steps takes at least one, and returns once the
+    /// monotonic time `until` has passed.
+    fn run(&mut self, until: Duration);
+
+    /// Rejects the steps that have waited too long at the monotonic time `now`. Returns `true` if none
+    /// is left. This must not call the scheduler.
+    fn expire(&mut self, now: Duration) -> bool;
+
+    /// Delivers the results, on the async runtime.
+    fn finish(self: Box<Self>, cpu_time: Result<Duration, Panicked>);
+}
+
+/// [`Job::run`] panicked.
+#[derive(Debug, Clone, Copy)]
+pub struct Panicked;
+
+/// Determines a job's place in the queue.
+pub struct JobClass {
+    /// The tenant that is charged for the job.
+    pub tenant: KeyedId,
+    /// Whether the job processes an action of more than [`SMALL_BYTES_MAX`].
+    pub is_large: bool,
+    /// The buffer that the job's commands will enter, if it produces any.
+    pub send_buffer: Option<Arc<SendBuffer>>,
+    /// The CPU time of the same agent's previous job.
+    pub previous_cpu_time: Duration,
+}
+
+/// Counts the bytes of a partition's commands that are evaluated, but not yet in a Raft entry.
+///
+/// The number of entries in flight is bounded, so a slow disk or follower fills this buffer. Further actions
+/// then wait in the fair queue, where they can still be rejected with a definite outcome.
+pub struct SendBuffer {
+    bytes: AtomicUsize,
+    dispatcher: Arc<Notify>,
+}
+
+impl SendBuffer {
+    /// Counts a command that starts to wait.
+    pub fn add(&self, bytes: usize) {
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Stops counting bytes that were passed to [`SendBuffer::add`].
+    pub fn remove(&self, bytes: usize) {
+        if self.bytes.fetch_sub(bytes, Ordering::Relaxed) >= SEND_BUFFER_BYTES_MAX {
+            self.dispatcher.notify_one();
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) >= SEND_BUFFER_BYTES_MAX
+    }
+}
+
+/// A handle to the fair queue of one node. Callers bound the number of their jobs.
 pub struct Scheduler {
-    /// The pools for small and for large actions.
-    pools: [Arc<dyn BlockingPool>; 2],
-    tenants: Mutex<BTreeMap<String, TenantState>>,
+    /// This is `None` once the node has stopped.
+    queue: Mutex<Option<FairQueue>>,
+    dispatcher: Arc<Notify>,
+    clock: Arc<dyn Clock>,
+    pool: Arc<dyn BlockingPool>,
 }
 
-#[derive(Debug, Default)]
-struct TenantState {
-    /// The monotonic time until which small actions are offloaded too.
-    offloaded_until: Duration,
-    /// The cumulative CPU time above the allowance. Faster evaluations reduce it, but not below zero.
-    excess: Duration,
-    /// The monotonic time after which this state may be discarded.
-    expires_at: Duration,
-    /// One lock for each pool, which is held by the tenant's job in that pool's queue.
-    queue_slots: [Arc<tokio::sync::Mutex<()>>; 2],
-}
+/// The jobs that ran in a slot, each with the argument for [`Job::finish`].
+type FinishedJobs = Vec<(Box<dyn Job>, Result<Duration, Panicked>)>;
 
 impl Scheduler {
-    /// Creates a scheduler that offloads small actions to `small_pool` and large ones to `large_pool`.
-    pub fn new(small_pool: Arc<dyn BlockingPool>, large_pool: Arc<dyn BlockingPool>) -> Self {
-        Self { pools: [small_pool, large_pool], tenants: Mutex::default() }
+    /// Starts a queue with one slot for each of the pool's threads. The pool should have one more thread
+    /// than the node has cores, because one slot is reserved (see [`queue`]).
+    pub fn start(scope: &Scope, clock: Arc<dyn Clock>, pool: Arc<dyn BlockingPool>) -> Arc<Self> {
+        let queue = Mutex::new(Some(FairQueue::new(pool.threads())));
+        let scheduler = Arc::new(Self { queue, dispatcher: Arc::default(), clock, pool });
+        scope.spawn(Dispatcher(scheduler.clone()).run());
+        scheduler
     }
 
-    /// Returns `true` if an action with `bytes` of text must be evaluated through [`Scheduler::offload`].
-    pub fn must_offload(&self, clock: &dyn Clock, tenant: &str, bytes: usize) -> bool {
-        bytes > INLINE_BYTES_MAX
-            || self.tenants.lock().get(tenant).is_some_and(|state| clock.now() < state.offloaded_until)
+    /// Creates an empty send buffer for a partition's leader.
+    pub fn send_buffer(&self) -> Arc<SendBuffer> {
+        Arc::new(SendBuffer { bytes: AtomicUsize::new(0), dispatcher: self.dispatcher.clone() })
     }
 
-    /// Calls `evaluate` on the current thread. If the action has few `bytes`, its CPU time counts
-    /// towards offloading the tenant's next actions.
-    pub fn measure<T>(&self, clock: &dyn Clock, tenant: &str, bytes: usize, evaluate: impl FnOnce() -> T) -> T {
-        let before = clock.thread_cpu_time();
-        let result = evaluate();
-        let used = clock.thread_cpu_time().saturating_sub(before);
-        if bytes <= INLINE_BYTES_MAX {
-            self.record(clock, tenant, used);
-        }
-        result
+    /// Queues a job, or drops it if the node has stopped.
+    pub fn submit(&self, class: JobClass, job: Box<dyn Job>) {
+        self.with_queue(|queue| queue.push(class, job));
+        self.dispatcher.notify_one();
     }
 
-    fn record(&self, clock: &dyn Clock, tenant: &str, used: Duration) {
-        if used <= ALLOWANCE {
-            if let Some(state) = self.tenants.lock().get_mut(tenant) {
-                state.excess = state.excess.saturating_sub(ALLOWANCE - used);
-            }
-            return;
-        }
-
-        let now = clock.now();
-        self.update(tenant, now, |state| {
-            state.expires_at = now + OFFLOAD_TIME_MAX;
-            state.excess += used - ALLOWANCE;
-            if state.excess > EXCESS_MAX {
-                let until = state.offloaded_until.max(now) + OFFLOAD_FACTOR * std::mem::take(&mut state.excess);
-                state.offloaded_until = until.min(state.expires_at);
-            }
-        });
-    }
-
-    /// Runs `work` on the pool for actions with `bytes` of text, once the tenant's earlier jobs in that pool
-    /// have started. Returns `None` if it panics.
-    pub async fn offload<T: Send + 'static>(
+    /// Runs `work`, which processes `bytes` of a tenant's text. Returns `None` if it panics or the node
+    /// stops. Dropping the future cancels the work unless it has started.
+    pub async fn run<T: Send + 'static>(
         &self,
-        clock: &dyn Clock,
-        tenant: &str,
+        tenant: KeyedId,
         bytes: usize,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let pool = usize::from(bytes > INLINE_BYTES_MAX);
-        let queue_slot = self.update(tenant, clock.now(), |state| state.queue_slots[pool].clone()).lock_owned().await;
-        let start = move || {
-            drop(queue_slot);
-            work()
-        };
-        run_blocking(&*self.pools[pool], start).await
+        let (sender, receiver) = oneshot::channel();
+        let is_large = bytes > SMALL_BYTES_MAX;
+        let class = JobClass { tenant, is_large, send_buffer: None, previous_cpu_time: Duration::ZERO };
+        self.submit(class, Box::new(Call { work: Some(work), result: None, sender }));
+        receiver.await.ok()
     }
 
-    fn update<T>(&self, tenant: &str, now: Duration, change: impl FnOnce(&mut TenantState) -> T) -> T {
-        let mut tenants = self.tenants.lock();
-        if let Some(state) = tenants.get_mut(tenant) {
-            return change(state);
+    fn with_queue<T>(&self, access: impl FnOnce(&mut FairQueue) -> T) -> Option<T> {
+        self.queue.lock().as_mut().map(access)
+    }
+
+    /// Runs one time slice on the pool, and then delivers its results.
+    async fn occupy(self: Arc<Self>, slot: Slot, first: Box<dyn Job>) {
+        let scheduler = self.clone();
+        let finished = run_blocking(&*self.pool, move || scheduler.run_time_slice(slot, first)).await;
+        let (jobs, cpu_time) = finished.unwrap_or_default();
+
+        self.with_queue(|queue| queue.release(slot, cpu_time));
+        for (job, cpu_time) in jobs {
+            job.finish(cpu_time);
         }
-        tenants.retain(|_, state| {
-            now < state.expires_at || state.queue_slots.iter().any(|slot| Arc::strong_count(slot) > 1)
-        });
-        change(tenants.entry(tenant.to_owned()).or_default())
+    }
+
+    /// Runs `first` and further jobs of its tenant. Returns them with their total CPU time.
+    fn run_time_slice(&self, slot: Slot, first: Box<dyn Job>) -> (FinishedJobs, Duration) {
+        let until = self.clock.now() + TIME_SLICE;
+        let mut finished = FinishedJobs::new();
+        let mut total = Duration::ZERO;
+        let mut before = self.clock.thread_cpu_time();
+        let mut next = Some(first);
+        while let Some(mut job) = next.take() {
+            let result = catch_unwind(AssertUnwindSafe(|| job.run(until)));
+            let after = self.clock.thread_cpu_time();
+            let cpu_time = after.saturating_sub(before).max(CHARGE_MIN);
+            before = after;
+            total += cpu_time;
+            finished.push((job, result.map(|()| cpu_time).map_err(|_| Panicked)));
+
+            // A large job runs alone, so that no finished job waits for it.
+            if !slot.is_large && total < TIME_SLICE && self.clock.now() < until {
+                next = self.with_queue(|queue| queue.pop(slot)).flatten();
+            }
+        }
+        (finished, total)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use futures::FutureExt;
-    use futures::future::BoxFuture;
+/// The task that assigns free slots and expires waiting jobs.
+struct Dispatcher(Arc<Scheduler>);
 
-    use super::*;
+impl Dispatcher {
+    async fn run(self) {
+        let scheduler = &self.0;
+        let mut occupied = FuturesUnordered::new();
+        let mut expiry_timer = None;
+        loop {
+            while let Some((slot, job)) = scheduler.with_queue(FairQueue::acquire).flatten() {
+                occupied.push(scheduler.clone().occupy(slot, job));
+            }
+            if expiry_timer.is_none() && scheduler.with_queue(|queue| queue.has_jobs()) == Some(true) {
+                expiry_timer = Some(scheduler.clock.sleep(EXPIRY_INTERVAL));
+            }
 
-    const MS: Duration = Duration::from_millis(1);
+            tokio::select! {
+                biased;
+                Some(()) = OptionFuture::from(expiry_timer.as_mut()) => {
+                    expiry_timer = None;
+                    let expired = scheduler.with_queue(|queue| queue.expire(scheduler.clock.now()));
+                    for job in expired.into_iter().flatten() {
+                        job.finish(Ok(Duration::ZERO));
+                    }
+                }
+                Some(()) = occupied.next() => {}
+                () = scheduler.dispatcher.notified() => {}
+            }
+            while let Some(Some(())) = occupied.next().now_or_never() {}
 
-    /// A clock whose thread is always busy.
-    #[derive(Default)]
-    struct BusyClock(Mutex<Duration>);
-
-    impl Clock for BusyClock {
-        fn now(&self) -> Duration {
-            *self.0.lock()
+            // Let the runnable tasks submit their jobs first, so that one time slice serves many of them.
+            tokio::task::yield_now().await;
         }
+    }
+}
 
-        fn wall_ns(&self) -> u64 {
-            0
-        }
+impl Drop for Dispatcher {
+    /// Drops the waiting jobs. They refer to the scheduler, so they would never be freed otherwise.
+    fn drop(&mut self) {
+        let queue = self.0.queue.lock().take();
+        drop(queue);
+    }
+}
 
-        fn sleep(&self, _: Duration) -> BoxFuture<'static, ()> {
-            unreachable!("the scheduler does not sleep")
-        }
+/// The job of [`Scheduler::run`].
+struct Call<F, T> {
+    work: Option<F>,
+    result: Option<T>,
+    sender: oneshot::Sender<T>,
+}
 
-        fn thread_cpu_time(&self) -> Duration {
-            self.now()
+impl<F: FnOnce() -> T + Send, T: Send> Job for Call<F, T> {
+    fn run(&mut self, _: Duration) {
+        if !self.sender.is_closed() {
+            self.result = self.work.take().map(|work| work());
         }
     }
 
-    /// A pool whose jobs stay in its queue until the test runs them.
-    #[derive(Default)]
-    struct ManualPool(Mutex<Vec<Box<dyn FnOnce() + Send>>>);
-
-    impl BlockingPool for ManualPool {
-        fn run(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
-            self.0.lock().push(work);
-            Box::pin(std::future::pending())
-        }
+    fn expire(&mut self, _: Duration) -> bool {
+        self.sender.is_closed()
     }
 
-    #[test]
-    fn a_slow_evaluation_of_a_small_action_offloads_its_tenant_for_a_while() {
-        let scheduler = Scheduler::new(Arc::new(ManualPool::default()), Arc::new(ManualPool::default()));
-        let clock = BusyClock::default();
-        let evaluate = |bytes, time| scheduler.measure(&clock, "noisy", bytes, || *clock.0.lock() += time);
-
-        evaluate(200, MS / 2);
-        evaluate(INLINE_BYTES_MAX + 1, 80 * MS);
-        assert!(!scheduler.must_offload(&clock, "noisy", 200));
-
-        evaluate(200, 80 * MS);
-        *clock.0.lock() += 789 * MS;
-        assert!(scheduler.must_offload(&clock, "noisy", 200));
-        assert!(!scheduler.must_offload(&clock, "quiet", 200));
-
-        *clock.0.lock() += MS;
-        assert!(!scheduler.must_offload(&clock, "noisy", 200));
-    }
-
-    #[test]
-    fn only_a_slow_average_offloads_a_tenant_with_moderate_evaluations() {
-        let scheduler = Scheduler::new(Arc::new(ManualPool::default()), Arc::new(ManualPool::default()));
-        let clock = BusyClock::default();
-        let evaluate = |tenant, time| scheduler.measure(&clock, tenant, 200, || *clock.0.lock() += time);
-
-        for _ in 0..100 {
-            evaluate("ordinary", 3 * MS);
-            assert!(!scheduler.must_offload(&clock, "ordinary", 200));
-            (0..4).for_each(|_| evaluate("ordinary", MS / 2));
+    fn finish(self: Box<Self>, _: Result<Duration, Panicked>) {
+        if let Some(result) = self.result {
+            let _ = self.sender.send(result);
         }
-
-        // Adding the second tenant must not discard the excess of the first.
-        for _ in 0..6 {
-            evaluate("noisy", 3 * MS);
-            evaluate("accomplice", 3 * MS);
-        }
-        assert!(scheduler.must_offload(&clock, "noisy", 200));
-    }
-
-    #[test]
-    fn a_tenant_has_only_one_job_in_the_queue_of_the_pool() {
-        let pool = Arc::new(ManualPool::default());
-        let scheduler = Scheduler::new(pool.clone(), Arc::new(ManualPool::default()));
-        let clock = BusyClock::default();
-        let mut large = Box::pin(scheduler.offload(&clock, "quiet", INLINE_BYTES_MAX + 1, || ()));
-        assert!((&mut large).now_or_never().is_none(), "it waits in the other pool, and delays no small action");
-        let started = Arc::new(Mutex::new(Vec::new()));
-        let mut jobs = ["noisy", "noisy", "noisy", "quiet"].map(|tenant| {
-            let started = started.clone();
-            Box::pin(scheduler.offload(&clock, tenant, 200, move || started.lock().push(tenant)))
-        });
-
-        for _ in 0..jobs.len() {
-            jobs.iter_mut().for_each(|job| assert!(job.now_or_never().is_none()));
-            let next = pool.0.lock().remove(0);
-            next();
-        }
-
-        assert_eq!(*started.lock(), ["noisy", "quiet", "noisy", "noisy"]);
     }
 }

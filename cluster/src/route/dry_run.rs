@@ -22,7 +22,6 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::{MESSAGE_PAGE_BYTES_MAX, STALE_RETRIES_MAX};
 use nethical_protocol::size::page_len;
 
-use crate::decide::LeaderContext;
 use crate::decide::actor::command::{Builder, Evaluated};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::leaf;
@@ -150,8 +149,6 @@ async fn dry_run_as_leader(
             Err(problem) => Err(problem.clone()),
         };
         answers.push(DryRunAnswer { request_id: action.request_id.clone(), result });
-        // Yield after each action, so that a large batch does not delay decisions on this node.
-        tokio::task::yield_now().await;
     }
     // The sender queries again for any results that do not fit into this message.
     answers.truncate(page_len(&answers, MESSAGE_PAGE_BYTES_MAX));
@@ -182,7 +179,7 @@ async fn has_expired(leader_state: &LeaderState, now_ns: u64) -> bool {
     timeout(&*leader_state.context().env.clock, 2 * CONFIRM_TIMEOUT, expired).await.unwrap_or(false)
 }
 
-/// Calls [`judge`] on the thread that the scheduler selects.
+/// Calls [`judge`] in a slot of the fair queue.
 async fn schedule(
     router: &Arc<Router>,
     leader_state: &Arc<LeaderState>,
@@ -194,16 +191,10 @@ async fn schedule(
         let router = router.clone();
         let leader_state = leader_state.clone();
         let action = action.clone();
-        move || {
-            let evaluate = || judge(&router, &leader_state, &action, scan.as_ref(), now_ns);
-            leader_state.context().scheduler.measure(&*router.env.clock, &action.tenant, action.text_bytes(), evaluate)
-        }
+        move || judge(&router, &leader_state, &action, scan.as_ref(), now_ns)
     };
-    let LeaderContext { env, scheduler, .. } = &**leader_state.context();
-    if !scheduler.must_offload(&*env.clock, &action.tenant, action.text_bytes()) {
-        return work();
-    }
-    let result = scheduler.offload(&*env.clock, &action.tenant, action.text_bytes(), work).await;
+    let tenant = router.rules.view().tenant(&action.tenant).map(|tenant| tenant.id).unwrap_or_default();
+    let result = leader_state.context().scheduler.run(tenant, action.text_bytes(), work).await;
     result.unwrap_or_else(|| Err(Problem::new(Code::Internal, "the task that performs the dry run panicked")))
 }
 

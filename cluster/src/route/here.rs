@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use nethical_analysis::detect::external::ExternalScan;
 use nethical_audit::leaf::{LeafEvent, LeafV1};
-use nethical_env::{self, run_blocking, timeout};
+use nethical_env::{self, timeout};
 use nethical_ledger::outcome::OutcomeV1;
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::{Decision, ItemAnswer};
@@ -32,7 +32,7 @@ use crate::decide::apply::AppliedEntry;
 use crate::decide::reply::{
     NameSources, ReplyOptions, check_obligations_known, decision_of, missing_user, name_unpriced,
 };
-use crate::decide::scheduler::INLINE_BYTES_MAX;
+use crate::decide::scheduler::SMALL_BYTES_MAX;
 use crate::quota::{lease, shortfall};
 use crate::replicas::leaders::wrong_partition_error;
 use crate::route::{Router, denial, external_spans};
@@ -151,7 +151,7 @@ async fn answer(
                     }
                     grounds.add_to(&mut decision.reasons, decision.observed.as_mut());
                     if !decision.obligations.is_empty() {
-                        decided = with_transform(router, &asked, decision.clone(), scan).boxed().await;
+                        decided = with_transform(router, leader_state, &asked, decision.clone(), scan).boxed().await;
                     }
                 }
                 decided
@@ -178,10 +178,11 @@ async fn answer(
 }
 
 /// Adds the redacted arguments that the decision's obligations require. A retried request has the
-/// same arguments as the original, so it gets the same result. Large actions are redacted on the
-/// evaluation pool.
+/// same arguments as the original, so it gets the same result. Large actions are redacted in a slot
+/// of the fair queue.
 async fn with_transform(
     router: &Router,
+    leader_state: &LeaderState,
     asked: &ReplyContext,
     mut decision: Decision,
     scan: Option<Arc<ExternalScan>>,
@@ -190,14 +191,15 @@ async fn with_transform(
     let external = external_spans::to_redact(&router.reader, &decision, scan).await?;
     let detectors = router.rules.view().detectors(&router.prepared.detectors);
     let action = asked.action.clone();
+    let tenant_id = tenant.id;
     let work = move || {
         redact::apply_obligations(&detectors, &tenant, &action, &external, &mut decision);
         decision
     };
-    if asked.action.text_bytes() <= INLINE_BYTES_MAX {
+    if asked.action.text_bytes() <= SMALL_BYTES_MAX {
         return Ok(work());
     }
-    let redacted = run_blocking(&*router.env.evaluation_pool, work).await;
+    let redacted = leader_state.context().scheduler.run(tenant_id, asked.action.text_bytes(), work).await;
     redacted.ok_or_else(|| Problem::new(Code::Internal, "the task that redacts the action's arguments panicked"))
 }
 

@@ -153,7 +153,7 @@ impl NodeHandles {
         let options = Arc::new(options);
         let keyring = LiveKeyring::new(keyring);
         let agent_names = Arc::new(AgentNames::new(env.kv.clone()));
-        let scheduler = Scheduler::new(env.small_evaluation_pool.clone(), env.evaluation_pool.clone());
+        let scheduler = Scheduler::start(&env.scope, env.clock.clone(), env.evaluation_pool.clone());
         let clock_monitor = Arc::new(ClockMonitor::new(options.clock_jump_max_s));
         let machine = Arc::<MachineStatus>::default();
         let index_cache = IndexCache::new(INDEX_CACHE_BYTES_MAX);
@@ -168,7 +168,7 @@ impl NodeHandles {
             keys = Keys { uses: env, options; owns: ring_keys, process_random; defaults: sealed_bodies; }
             detector = ExternalDetector { uses: env, options, topology, prepared, rules; defaults: permits, health; }
             context = LeaderContext { uses: env, options, topology, prepared, clock_monitor, machine, backup, rules, keys,
-                agent_names, detector; owns: scheduler; }
+                agent_names, detector, scheduler; }
             replicas = LocalReplicas { uses: env, options, topology, machine, rpc, rules, backup; owns: wal; defaults:
                 control, partitions, audits, control_hint, acknowledged, lifecycles, mismatched; }
             repair = LogRepair { uses: env, options, topology, rpc, replicas; defaults: salvages; }

@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 use nethical_ledger::share::TenantOwned;
 use nethical_protocol::ids::KeyedId;
 
-use crate::decide::actor::request::Message;
+use crate::decide::actor::Message;
 use crate::decide::actor::waiting::Pending;
 
 /// Identifies an agent by its tenant's keyed id and its name.

@@ -11,6 +11,7 @@ use nethical_ledger::command::LeaseDemandV1;
 use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
 
+use crate::decide::actor::Message;
 use crate::decide::actor::scan::PendingScan;
 use crate::decide::actor::waiting::{AgentPermit, QueuePermit};
 use crate::decide::apply::AppliedEntry;
@@ -54,6 +55,8 @@ pub struct ActionRequest {
     pub tenant: Arc<Tenant>,
     /// Monotonic time at which the caller stops waiting for the reply.
     pub deadline: Duration,
+    /// Monotonic time at which the request is rejected if it is still waiting for a slot.
+    pub expires_at: Duration,
     /// Whether larger leases have already been requested for this action.
     pub has_asked: bool,
     /// Number of times that the action has been evaluated again because the state changed before
@@ -73,6 +76,20 @@ pub struct ActionRequest {
 }
 
 impl ActionRequest {
+    /// Checks that the request may still be evaluated at the monotonic time `now`.
+    pub fn check_expiry(&self, now: Duration) -> Result<(), Problem> {
+        if now >= self.deadline {
+            let detail = "the deadline expired before the action was submitted to the Raft log, so nothing was decided";
+            return Err(Problem::new(Code::DeadlineBeforeProposal, detail));
+        }
+        if now >= self.expires_at {
+            let detail = "the partition's leader is overloaded, and the action waited for half of its deadline; \
+                nothing was decided, so slow down and retry";
+            return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(1_000));
+        }
+        Ok(())
+    }
+
     /// Releases the request's permits and sends the reply to the caller.
     pub fn settle(self, settled: ActorReply) {
         drop((self.permits, self.span));
@@ -92,25 +109,14 @@ pub fn session_name(action: &Action) -> &str {
     if action.session.is_empty() { &action.user } else { &action.session }
 }
 
-/// A message to an agent's actor.
-#[allow(clippy::large_enum_variant, reason = "most messages are requests")]
-pub enum Message {
-    /// Decide an action.
-    Decide(Envelope),
-    /// The command that updates the session with this name has been applied or has failed.
-    ResumeSession(String),
-}
-
-impl ractor::Message for Message {}
-
 /// A drop guard around an [`ActionRequest`].
 ///
-/// If the actor stops or panics before it has evaluated the request, dropping the envelope replies
+/// If the actor stops or panics before it has proposed the request's command, dropping the envelope replies
 /// with an error. The request has had no effect at that point, so the caller gets a definite error
 /// instead of an unknown outcome.
 pub struct Envelope {
-    request: Option<ActionRequest>,
-    is_open: bool,
+    request: Option<Box<ActionRequest>>,
+    is_evaluating: bool,
 }
 
 impl Envelope {
@@ -118,27 +124,57 @@ impl Envelope {
     /// `overloaded` error.
     pub fn send(request: ActionRequest, actor: &ActorRef<Message>) {
         // A send error contains the envelope, which replies to the caller when it is dropped.
-        let _ = actor.send_message(Message::Decide(Self { request: Some(request), is_open: false }));
+        let _ = actor.send_message(Message::Decide(Self { request: Some(Box::new(request)), is_evaluating: false }));
     }
 
     /// Returns the request, which stays in the envelope.
-    pub fn request_mut(&mut self) -> Option<&mut ActionRequest> {
-        self.request.as_mut()
+    pub fn request(&self) -> &ActionRequest {
+        self.request.as_ref().expect("the request has not been answered")
     }
 
-    /// Runs `evaluate` on the request, and returns the request with the result. If `evaluate`
-    /// panics, the caller receives an `internal` error.
-    pub fn open<T>(mut self, evaluate: impl FnOnce(&ActionRequest) -> T) -> (ActionRequest, T) {
-        self.is_open = true;
-        let evaluated = self.request.as_ref().map(evaluate);
-        self.request.take().zip(evaluated).expect("an envelope contains its request until it is opened")
+    /// Returns the request for modification.
+    pub fn request_mut(&mut self) -> &mut ActionRequest {
+        self.request.as_mut().expect("the request has not been answered")
+    }
+
+    /// Takes the request out. The caller must reply to it.
+    pub fn into_request(mut self) -> ActionRequest {
+        *self.request.take().expect("the request has not been answered")
+    }
+
+    /// Returns the [`session_name`] of the request's action.
+    pub fn session(&self) -> &str {
+        session_name(&self.request().action)
+    }
+
+    /// Lets the request wait for half of its remaining time, which leaves the other half for replication.
+    pub fn start_waiting(&mut self, now: Duration) {
+        let request = self.request_mut();
+        request.expires_at = now + request.deadline.saturating_sub(now) / 2;
+    }
+
+    /// Rejects the request if it has expired, and then returns `true`. The empty envelope must be dropped.
+    pub fn reject_if_expired(&mut self, now: Duration) -> bool {
+        let Err(problem) = self.request().check_expiry(now) else { return false };
+        if let Some(request) = self.request.take() {
+            request.settle(ActorReply::Problem(problem));
+        }
+        true
+    }
+
+    /// Runs `evaluate` on the request. If it panics, the caller receives an `internal` error.
+    pub fn evaluate<T>(&mut self, evaluate: impl FnOnce(&ActionRequest) -> T) -> T {
+        self.is_evaluating = true;
+        let result = evaluate(self.request());
+        self.is_evaluating = false;
+        result
     }
 }
 
 impl Drop for Envelope {
     fn drop(&mut self) {
         let Some(request) = self.request.take() else { return };
-        let problem = match self.is_open {
+        let problem = match self.is_evaluating {
             // This error is not retryable, because the same action would make the next actor panic
             // too.
             true => Problem::new(

@@ -76,9 +76,10 @@ mod tests {
     use nethical_protocol::ids::KeyedId;
 
     use super::*;
+    use crate::decide::actor::Message;
     use crate::decide::actor::request::ActionRequest;
     use crate::decide::actor::request::ActorReply;
-    use crate::decide::actor::request::{Envelope, Message};
+    use crate::decide::actor::request::Envelope;
     use crate::decide::actor::waiting::Pending;
     use crate::decide::actor::waiting::QueuePermits;
     use crate::rules::view::Tenant;
@@ -97,9 +98,9 @@ mod tests {
         }
 
         async fn handle(&self, _: ActorRef<Message>, sent: Message, (): &mut ()) -> Result<(), ActorProcessingErr> {
-            let Message::Decide(sent) = sent else { return Ok(()) };
-            let (request, ()) = sent.open(|request| assert_ne!(request.action.name, "poison"));
-            request.settle(ActorReply::Unknown);
+            let Message::Decide(mut sent) = sent else { return Ok(()) };
+            sent.evaluate(|request| assert_ne!(request.action.name, "poison"));
+            sent.into_request().settle(ActorReply::Unknown);
             Ok(())
         }
     }
@@ -136,6 +137,7 @@ mod tests {
             action,
             tenant,
             deadline: Duration::MAX,
+            expires_at: Duration::MAX,
             has_asked: false,
             stale: 0,
             pending_scan: None,

@@ -101,7 +101,8 @@ impl LeaderState {
         let applied = machine.lock().version;
         let topology = context.topology.clone();
         let version = Box::new(move || topology.now().version.clamp(applied.get(), applied.supported().newest));
-        let proposer = Proposer::start(&context.env.scope, group.clone(), term, stamp, version, clock);
+        let send_buffer = context.scheduler.send_buffer();
+        let proposer = Proposer::start(&context.env.scope, group.clone(), term, stamp, version, clock, send_buffer);
         let (actors, waiting, fetches, repeats, dry_runs, ended) = Default::default();
         Ok(Arc::new(Self {
             term,
@@ -239,8 +240,19 @@ impl LeaderState {
         // The actor refuses an expired request without evaluating it.
         let needs_scan = scan.is_none() && now < deadline;
         let pending_scan = if needs_scan { self.start_scan(&tenant, &action, &active.scan_permits) } else { None };
-        let request =
-            ActionRequest { action, tenant, deadline, has_asked, stale: 0, pending_scan, scan, reply, permits, span };
+        let request = ActionRequest {
+            action,
+            tenant,
+            deadline,
+            expires_at: deadline,
+            has_asked,
+            stale: 0,
+            pending_scan,
+            scan,
+            reply,
+            permits,
+            span,
+        };
         Envelope::send(request, &active.actor);
         Ok(answer)
     }

@@ -1,0 +1,114 @@
+//! The job in which an actor's next actions are evaluated, in a slot of the node's fair queue.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ractor::ActorRef;
+
+use nethical_ledger::command::HeaderV1;
+use nethical_protocol::error::{Code, Problem};
+
+use crate::decide::actor::command::{self, BuiltCommand};
+use crate::decide::actor::repeated_denials::{self, DenialCache};
+use crate::decide::actor::request::{ActionRequest, Envelope};
+use crate::decide::actor::term::LeaderState;
+use crate::decide::actor::{Message, content, pseudonym};
+use crate::decide::scheduler::{Job, Panicked};
+
+/// An actor's only job. The actor fills it with requests, and gets it back in [`Message::Evaluated`].
+pub struct EvaluationJob {
+    leader_state: Arc<LeaderState>,
+    denials: Arc<DenialCache>,
+    builder: command::Builder,
+    actor: ActorRef<Message>,
+    /// The requests that have not been evaluated, in order.
+    pub waiting: VecDeque<Envelope>,
+    /// The evaluated requests, in order.
+    pub evaluated: Vec<(Envelope, Result<Evaluation, Problem>)>,
+    /// The CPU time of the last run.
+    pub cpu_time: Result<Duration, Panicked>,
+}
+
+/// The result of evaluating one action.
+pub struct Evaluation {
+    pub built: BuiltCommand,
+    /// The monotonic time at which the evaluation began.
+    pub started_at: Duration,
+}
+
+impl Evaluation {
+    /// Returns `true` if the session's next action must wait until this command is applied.
+    pub fn updates_session(&self) -> bool {
+        matches!(&self.built.command.header, HeaderV1::Decide(decide) if decide.marks.is_some())
+    }
+}
+
+impl EvaluationJob {
+    /// Creates an empty job for `actor`.
+    pub fn new(leader_state: Arc<LeaderState>, denials: Arc<DenialCache>, actor: ActorRef<Message>) -> Self {
+        let (builder, waiting, evaluated) = Default::default();
+        Self { leader_state, denials, builder, actor, waiting, evaluated, cpu_time: Ok(Duration::ZERO) }
+    }
+
+    fn evaluate(&mut self, request: &ActionRequest) -> Result<Evaluation, Problem> {
+        if self.leader_state.has_ended() {
+            return Err(Problem::new(Code::NotLeader, "the partition's leader has changed; try again"));
+        }
+        let started_at = self.leader_state.now();
+        request.check_expiry(started_at)?;
+        if let Some(problem) = self.repeated(request) {
+            return Err(problem);
+        }
+        Ok(Evaluation { built: self.builder.build(&self.leader_state, request)?, started_at })
+    }
+
+    /// Returns a `denial-repeated` error if the action repeats a cached denial that is still valid.
+    fn repeated(&self, request: &ActionRequest) -> Option<Problem> {
+        if self.denials.is_empty() {
+            return None;
+        }
+        let key = content::request_key(&request.tenant, &request.action);
+        let actor = command::actor_keys(&request.tenant, &request.action.agent);
+        let found =
+            self.denials.lookup(&self.leader_state.machine().lock().ledger, &actor, &key, self.leader_state.now());
+        let (of, wait) = found?;
+        self.leader_state.repeats.count(actor, pseudonym::user_id(&request.tenant, &request.action.user), of);
+        Some(repeated_denials::problem(of, wait))
+    }
+}
+
+impl Job for EvaluationJob {
+    fn run(&mut self, until: Duration) {
+        let mut updated_sessions = Vec::<String>::new();
+        let mut skipped = 0;
+        while let Some(next) = self.waiting.get(skipped) {
+            if updated_sessions.iter().any(|session| session == next.session()) {
+                skipped += 1;
+                continue;
+            }
+
+            let Some(mut envelope) = self.waiting.remove(skipped) else { break };
+            let result = envelope.evaluate(|request| self.evaluate(request));
+            if result.as_ref().is_ok_and(Evaluation::updates_session) {
+                updated_sessions.push(envelope.session().to_owned());
+            }
+            self.evaluated.push((envelope, result));
+            if self.leader_state.now() >= until {
+                break;
+            }
+        }
+    }
+
+    fn expire(&mut self, now: Duration) -> bool {
+        self.waiting.retain_mut(|envelope| !envelope.reject_if_expired(now));
+        // The actor has stopped with its term, so finishing the job rejects the rest for an immediate retry.
+        self.waiting.is_empty() || self.leader_state.has_ended()
+    }
+
+    fn finish(mut self: Box<Self>, cpu_time: Result<Duration, Panicked>) {
+        self.cpu_time = cpu_time;
+        // If the actor has stopped, dropping the envelopes rejects their requests.
+        let _ = self.actor.clone().send_message(Message::Evaluated(self));
+    }
+}

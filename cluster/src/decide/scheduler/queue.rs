@@ -1,0 +1,165 @@
+//! The order in which waiting jobs get slots.
+//!
+//! Tenants share CPU time by start-time fair queueing (Goyal, Vin and Cheng, SIGCOMM 1996), which does
+//! not need to know the cost of a job in advance. The tenant that has used the least CPU time runs next,
+//! and an idle tenant earns no credit.
+//!
+//! A tenant's agents each have at most one job, and are served in rounds. An agent skips one round for each
+//! full time slice that its previous job took, as in deficit round robin (Shreedhar and Varghese, 1995).
+//!
+//! Jobs cannot be interrupted, so neither the large jobs nor one tenant's small jobs may occupy all slots.
+//! The operating system shares the cores with the thread of the remaining slot.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nethical_protocol::ids::KeyedId;
+
+use super::{Job, JobClass, SendBuffer, TIME_SLICE};
+
+/// An occupied slot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Slot {
+    pub tenant: KeyedId,
+    pub is_large: bool,
+}
+
+/// The waiting jobs and the occupied slots.
+pub(super) struct FairQueue {
+    slots_max: usize,
+    occupied: Vec<Slot>,
+    /// The highest start tag that has been served.
+    virtual_time: Duration,
+    tenants: BTreeMap<KeyedId, TenantQueue>,
+}
+
+#[derive(Default)]
+struct TenantQueue {
+    /// The virtual time at which the tenant's next time slice starts.
+    start_tag: Duration,
+    round: u128,
+    arrivals: u64,
+    /// No subqueue is empty.
+    subqueues: Vec<Subqueue>,
+}
+
+/// A tenant's jobs that become runnable under the same conditions.
+struct Subqueue {
+    is_large: bool,
+    send_buffer: Option<Arc<SendBuffer>>,
+    /// The jobs by their round and their order of arrival.
+    jobs: BTreeMap<(u128, u64), Box<dyn Job>>,
+}
+
+impl FairQueue {
+    pub(super) fn new(slots: usize) -> Self {
+        Self { slots_max: slots.max(2), occupied: Vec::new(), virtual_time: Duration::ZERO, tenants: BTreeMap::new() }
+    }
+
+    pub(super) fn has_jobs(&self) -> bool {
+        self.tenants.values().any(|tenant| !tenant.subqueues.is_empty())
+    }
+
+    pub(super) fn push(&mut self, class: JobClass, job: Box<dyn Job>) {
+        let JobClass { tenant, is_large, send_buffer, previous_cpu_time } = class;
+        let tenant = self.tenants.entry(tenant).or_default();
+        if tenant.subqueues.is_empty() {
+            tenant.start_tag = tenant.start_tag.max(self.virtual_time);
+        }
+        tenant.arrivals += 1;
+        let skipped_rounds = previous_cpu_time.as_nanos() / TIME_SLICE.as_nanos();
+        let position = (tenant.round + 1 + skipped_rounds, tenant.arrivals);
+
+        let identity = |buffer: &Option<Arc<SendBuffer>>| buffer.as_ref().map(Arc::as_ptr);
+        let mut subqueues = tenant.subqueues.iter_mut();
+        match subqueues
+            .find(|queue| queue.is_large == is_large && identity(&queue.send_buffer) == identity(&send_buffer))
+        {
+            Some(subqueue) => drop(subqueue.jobs.insert(position, job)),
+            None => tenant.subqueues.push(Subqueue { is_large, send_buffer, jobs: [(position, job)].into() }),
+        }
+    }
+
+    /// Occupies a slot for the next runnable job, if both exist.
+    pub(super) fn acquire(&mut self) -> Option<(Slot, Box<dyn Job>)> {
+        if self.occupied.len() == self.slots_max {
+            return None;
+        }
+        let runnable = self.tenants.iter().filter_map(|(id, tenant)| {
+            let index = tenant.next_subqueue(|is_large| self.may_occupy(Slot { tenant: *id, is_large }))?;
+            Some((tenant.start_tag, *id, index))
+        });
+        let (start_tag, id, index) = runnable.min()?;
+
+        self.virtual_time = self.virtual_time.max(start_tag);
+        let tenant = self.tenants.get_mut(&id)?;
+        // A tenant earns no credit while a full send buffer blocks it.
+        tenant.start_tag = self.virtual_time;
+        let slot = Slot { tenant: id, is_large: tenant.subqueues[index].is_large };
+        let job = tenant.pop(index)?;
+        self.occupied.push(slot);
+        Some((slot, job))
+    }
+
+    fn may_occupy(&self, slot: Slot) -> bool {
+        let similar = self.occupied.iter().filter(|other| if slot.is_large { other.is_large } else { **other == slot });
+        similar.count() + 1 < self.slots_max
+    }
+
+    /// Removes the next job for a slot that is already occupied.
+    pub(super) fn pop(&mut self, slot: Slot) -> Option<Box<dyn Job>> {
+        let tenant = self.tenants.get_mut(&slot.tenant)?;
+        let index = tenant.next_subqueue(|is_large| is_large == slot.is_large)?;
+        tenant.pop(index)
+    }
+
+    /// Frees a slot, and charges its tenant.
+    pub(super) fn release(&mut self, slot: Slot, cpu_time: Duration) {
+        if let Some(index) = self.occupied.iter().position(|other| *other == slot) {
+            self.occupied.swap_remove(index);
+        }
+        self.tenants.entry(slot.tenant).or_default().start_tag += cpu_time;
+
+        // An idle tenant is remembered only while it is ahead of tenants that compete with it.
+        let is_busy = !self.occupied.is_empty() || self.has_jobs();
+        self.tenants.retain(|id, tenant| {
+            !tenant.subqueues.is_empty()
+                || is_busy && tenant.start_tag > self.virtual_time
+                || self.occupied.iter().any(|slot| slot.tenant == *id)
+        });
+    }
+
+    /// Calls [`Job::expire`] on every job, and removes and returns those without remaining work.
+    pub(super) fn expire(&mut self, now: Duration) -> Vec<Box<dyn Job>> {
+        let mut expired = Vec::new();
+        for tenant in self.tenants.values_mut() {
+            for Subqueue { jobs, .. } in &mut tenant.subqueues {
+                let positions: Vec<_> =
+                    jobs.iter_mut().filter_map(|(position, job)| job.expire(now).then_some(*position)).collect();
+                expired.extend(positions.iter().filter_map(|position| jobs.remove(position)));
+            }
+            tenant.subqueues.retain(|subqueue| !subqueue.jobs.is_empty());
+        }
+        expired
+    }
+}
+
+impl TenantQueue {
+    /// Returns the index of the subqueue with the first runnable job. `has_slot` is called with `is_large`.
+    fn next_subqueue(&self, has_slot: impl Fn(bool) -> bool) -> Option<usize> {
+        let runnable = self.subqueues.iter().enumerate().filter(|(_, subqueue)| {
+            has_slot(subqueue.is_large) && !subqueue.send_buffer.as_ref().is_some_and(|buffer| buffer.is_full())
+        });
+        runnable.min_by_key(|(_, subqueue)| subqueue.jobs.keys().next().copied()).map(|(index, _)| index)
+    }
+
+    fn pop(&mut self, index: usize) -> Option<Box<dyn Job>> {
+        let ((round, _), job) = self.subqueues[index].jobs.pop_first()?;
+        self.round = self.round.max(round);
+        if self.subqueues[index].jobs.is_empty() {
+            self.subqueues.swap_remove(index);
+        }
+        Some(job)
+    }
+}

@@ -1,0 +1,124 @@
+//! Tests of the fair queue's order, its backpressure and its handling of failed jobs.
+
+use nethical_env::{InlinePool, RealClock};
+
+use super::*;
+
+const MS: Duration = Duration::from_millis(1);
+
+/// A job that reports whether it ran or expired.
+struct TestJob {
+    expires_at: Duration,
+    has_run: bool,
+    sender: oneshot::Sender<bool>,
+}
+
+impl Job for TestJob {
+    fn run(&mut self, _: Duration) {
+        self.has_run = true;
+    }
+
+    fn expire(&mut self, now: Duration) -> bool {
+        now >= self.expires_at
+    }
+
+    fn finish(self: Box<Self>, _: Result<Duration, Panicked>) {
+        let _ = self.sender.send(self.has_run);
+    }
+}
+
+fn job(expires_at: Duration) -> (Box<dyn Job>, oneshot::Receiver<bool>) {
+    let (sender, receiver) = oneshot::channel();
+    (Box::new(TestJob { expires_at, has_run: false, sender }), receiver)
+}
+
+fn class(tenant: u8) -> JobClass {
+    JobClass { tenant: KeyedId([tenant; 16]), is_large: false, send_buffer: None, previous_cpu_time: Duration::ZERO }
+}
+
+fn push(queue: &mut FairQueue, count: usize, class: impl Fn() -> JobClass) {
+    for _ in 0..count {
+        queue.push(class(), job(Duration::MAX).0);
+    }
+}
+
+/// Serves one job and returns its tenant. A job of tenant `n` takes `n` milliseconds.
+fn serve(queue: &mut FairQueue) -> u8 {
+    let (slot, job) = queue.acquire().expect("a runnable job");
+    let tenant = slot.tenant.0[0];
+    queue.release(slot, MS * tenant.into());
+    job.finish(Ok(MS));
+    tenant
+}
+
+#[test]
+fn tenants_share_cpu_time_equally_and_earn_no_credit_while_idle() {
+    let mut queue = FairQueue::new(3);
+    push(&mut queue, 1_000, || class(9));
+    assert!((0..500).all(|_| serve(&mut queue) == 9));
+
+    push(&mut queue, 1_000, || class(1));
+    let order: Vec<u8> = (0..101).map(|_| serve(&mut queue)).collect();
+    assert_eq!(order[0], 1, "a new tenant overtakes the backlog");
+    assert_eq!(order.iter().filter(|tenant| **tenant == 9).count(), 10);
+}
+
+#[test]
+fn an_agent_skips_rounds_after_a_slow_job_but_does_not_starve() {
+    let mut queue = FairQueue::new(3);
+    let (slow, mut finished) = job(Duration::MAX);
+    queue.push(JobClass { previous_cpu_time: 5 * TIME_SLICE, ..class(1) }, slow);
+
+    let overtaken = (0..100).position(|_| {
+        push(&mut queue, 1, || class(1));
+        serve(&mut queue);
+        finished.try_recv().is_ok()
+    });
+    assert_eq!(overtaken, Some(5));
+}
+
+#[test]
+fn neither_large_jobs_nor_one_tenant_occupy_all_slots() {
+    for (tenants, is_large) in [([1, 2], true), ([1, 1], false)] {
+        let mut queue = FairQueue::new(3);
+        for tenant in tenants {
+            push(&mut queue, 5, || JobClass { is_large, ..class(tenant) });
+        }
+        assert_eq!(std::iter::from_fn(|| queue.acquire()).count(), 2);
+
+        push(&mut queue, 1, || class(3));
+        assert_eq!(serve(&mut queue), 3);
+    }
+}
+
+fn start() -> (Scope, Arc<Scheduler>) {
+    let scope = Scope::new([1; 32]);
+    let scheduler = Scheduler::start(&scope, Arc::new(RealClock::new()), Arc::new(InlinePool));
+    (scope, scheduler)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_send_buffer_blocks_only_its_partition_until_it_drains_or_the_job_expires() {
+    let (_scope, scheduler) = start();
+    let full = scheduler.send_buffer();
+    full.add(SEND_BUFFER_BYTES_MAX);
+    let submit = |buffer: &Arc<SendBuffer>, wait: Duration| {
+        let (job, has_run) = job(scheduler.clock.now() + wait);
+        scheduler.submit(JobClass { send_buffer: Some(buffer.clone()), ..class(1) }, job);
+        has_run
+    };
+
+    let [short_deadline, long_deadline] = [100 * MS, 900 * MS].map(|wait| submit(&full, wait));
+    assert_eq!(submit(&scheduler.send_buffer(), MS).await, Ok(true));
+    assert_eq!(short_deadline.await, Ok(false));
+
+    full.remove(1);
+    assert_eq!(long_deadline.await, Ok(true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_fails_only_its_own_job() {
+    let (_scope, scheduler) = start();
+    let calls = (0..8).map(|number| scheduler.run(KeyedId::NONE, 0, move || assert!(number % 2 == 0)));
+    assert_eq!(futures::future::join_all(calls).await, [Some(()), None].repeat(4));
+}
