@@ -25,7 +25,7 @@ use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::{FRAME_BYTES_MAX, MESSAGE_PAGE_BYTES_MAX};
-use nethical_protocol::size::page_len;
+use nethical_protocol::size::{encoded_bytes, page_len, page_len_by};
 use nethical_protocol::topology::Addresses;
 use nethical_protocol::{buggify, probe, sometimes};
 
@@ -39,7 +39,9 @@ use crate::replicas::LocalReplicas;
 use crate::replicas::leaders::unknown_home;
 use crate::route::breaker::{Breakers, ReachableNodes};
 use crate::route::here::{Attempt, decide_as_leader};
-use crate::route::messages::{DryRunRequestV1, DryRunResponseV1, ForwardRequestV1, ForwardResponseV1, KIND_FORWARD};
+use crate::route::messages::{
+    DryRunRequestV1, DryRunResponseV1, ForwardRequestRef, ForwardRequestV1, ForwardResponseV1, KIND_FORWARD,
+};
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
 use crate::runtime::message::Message;
@@ -94,7 +96,7 @@ pub struct Decider {
 struct GroupBatch {
     group: GroupId,
     positions: Vec<usize>,
-    actions: Vec<Action>,
+    actions: Vec<Arc<Action>>,
 }
 
 /// Wraps each action in an `Arc`, so that retries, the agent's actor task and the response can use
@@ -109,7 +111,7 @@ struct Split {
     parts: Vec<GroupBatch>,
     /// Actions whose tenant is still being created, and therefore has no partitions to route them
     /// to yet.
-    waiting: Vec<(usize, Action)>,
+    waiting: Vec<(usize, Arc<Action>)>,
     /// Actions that cannot be routed, each with its error.
     refused: Vec<(usize, Problem)>,
 }
@@ -135,26 +137,31 @@ impl Decider {
     pub fn decide(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'static, Vec<ItemAnswer>> {
         let until = self.router.env.clock.now() + deadline;
         let span = spans::route();
-        let ids: Vec<String> = actions.iter().map(|action| action.request_id.clone()).collect();
-        let Split { parts, waiting, refused } = self.split(actions, |tenant| self.request_tenant(tenant));
+        let actions = share(actions);
+        let Split { parts, waiting, refused } = self.split(&actions, |tenant| self.request_tenant(tenant));
         let begin = |GroupBatch { group, positions, actions }| {
-            let actions = share(actions);
             let first = span.in_scope(|| self.attempt(group, actions.clone(), until));
             (Part { group: Some(group), positions, actions }, first)
         };
         let mut started: Vec<_> = parts.into_iter().map(begin).collect();
         if !waiting.is_empty() {
-            let (positions, actions): (Vec<usize>, Vec<Action>) = waiting.into_iter().unzip();
+            let (positions, actions): (Vec<usize>, Vec<Arc<Action>>) = waiting.into_iter().unzip();
             let first = Attempt { answers: here::all(&actions, tenant_pending()), leader: None };
-            started.push((Part { group: None, positions, actions: share(actions) }, async move { first }.boxed()));
+            started.push((Part { group: None, positions, actions }, async move { first }.boxed()));
         }
         let decider = self.clone();
+        // Most requests go to one partition, so their results are already in order.
+        if started.len() == 1 && refused.is_empty() {
+            let (part, first) = started.remove(0);
+            return decider.run_to_completion(part, first, until).map(|(_, answers)| answers).instrument(span).boxed();
+        }
         async move {
             let parts = started.into_iter().map(|(part, first)| decider.clone().run_to_completion(part, first, until));
             let answered = join_all(parts).await;
-            let mut answers: Vec<Option<ItemAnswer>> = vec![None; ids.len()];
+            let mut answers: Vec<Option<ItemAnswer>> = vec![None; actions.len()];
             for (position, problem) in refused {
-                answers[position] = Some(ItemAnswer { request_id: ids[position].clone(), result: Err(problem) });
+                answers[position] =
+                    Some(ItemAnswer { request_id: actions[position].request_id.clone(), result: Err(problem) });
             }
             for (positions, part_answers) in answered {
                 for (position, answer) in positions.into_iter().zip(part_answers) {
@@ -162,7 +169,7 @@ impl Decider {
                 }
             }
             let filled = answers.into_iter().enumerate();
-            filled.map(|(position, answer)| answer.unwrap_or_else(|| lost(&ids[position]))).collect()
+            filled.map(|(position, answer)| answer.unwrap_or_else(|| lost(&actions[position].request_id))).collect()
         }
         .instrument(span)
         .boxed()
@@ -197,14 +204,14 @@ impl Decider {
 
     /// Groups actions by partition. `may_appear` is called for each unknown tenant, and must return
     /// `Ok` if the tenant is being created.
-    fn split(&self, actions: Vec<Action>, may_appear: impl Fn(&str) -> Result<(), Problem>) -> Split {
+    fn split(&self, actions: &[Arc<Action>], may_appear: impl Fn(&str) -> Result<(), Problem>) -> Split {
         let view = self.router.rules.view();
         let topology = self.router.topology.now();
         let mut split = Split::default();
         let is_ready = check_joined(&topology).and_then(|()| self.router.context.check_clock());
         let residency = self.router.replicas.residency();
         let mut parts: BTreeMap<GroupId, GroupBatch> = BTreeMap::new();
-        for (position, action) in actions.into_iter().enumerate() {
+        for (position, action) in actions.iter().enumerate() {
             let located = is_ready.clone().and_then(|()| match view.tenant(&action.tenant) {
                 Some(tenant) => {
                     let group = topology.partition_of_agent(&tenant.spec, &action.agent).ok_or_else(unknown_home)?;
@@ -217,9 +224,9 @@ impl Decider {
                     let empty = || GroupBatch { group, positions: Vec::new(), actions: Vec::new() };
                     let part = parts.entry(group).or_insert_with(empty);
                     part.positions.push(position);
-                    part.actions.push(action);
+                    part.actions.push(action.clone());
                 }
-                Ok(None) => split.waiting.push((position, action)),
+                Ok(None) => split.waiting.push((position, action.clone())),
                 Err(problem) => split.refused.push((position, problem)),
             }
         }
@@ -228,12 +235,12 @@ impl Decider {
 
     /// Retries actions. They are routed again, because their tenant may have been created or their
     /// agents may have moved to other partitions since the previous attempt.
-    async fn attempt_again(&self, actions: Vec<Action>, until: Duration) -> Attempt {
+    async fn attempt_again(&self, actions: Vec<Arc<Action>>, until: Duration) -> Attempt {
         let mut answers = here::all(&actions, tenant_pending());
-        let Split { parts, refused, .. } = self.split(actions, |tenant| self.request_tenant(tenant));
+        let Split { parts, refused, .. } = self.split(&actions, |tenant| self.request_tenant(tenant));
         refused.into_iter().for_each(|(position, problem)| answers[position].result = Err(problem));
         let attempts = parts.into_iter().map(|GroupBatch { group, positions, actions }| {
-            self.attempt(group, share(actions), until).map(move |attempt| (group, positions, attempt))
+            self.attempt(group, actions, until).map(move |attempt| (group, positions, attempt))
         });
         for (group, positions, attempt) in join_all(attempts).await {
             self.record_leader(group, &attempt);
@@ -253,9 +260,7 @@ impl Decider {
             return decide_as_leader(self.router.clone(), leader_state, actions, until);
         }
         match self.leader_of(group) {
-            Some(leader) => {
-                self.forward_page(leader, group, actions.into_iter().map(Arc::unwrap_or_clone).collect(), until)
-            }
+            Some(leader) => self.forward_page(leader, group, actions, until),
             None => {
                 let problem = Problem::new(
                     Code::NoQuorum,
@@ -333,9 +338,18 @@ impl Decider {
 
     /// Forwards as many actions as fit into one message. The remaining actions get a retryable
     /// error, so that the next attempt sends them in their original order.
-    fn forward_page(&self, to: NodeId, group: GroupId, mut actions: Vec<Action>, until: Duration) -> AttemptFuture {
+    fn forward_page(
+        &self,
+        to: NodeId,
+        group: GroupId,
+        mut actions: Vec<Arc<Action>>,
+        until: Duration,
+    ) -> AttemptFuture {
         let deferred = defer_excess(&mut actions);
         let forwarded = self.forward(to, group, actions, until);
+        if deferred.is_empty() {
+            return forwarded;
+        }
         async move {
             let mut attempt = forwarded.await;
             attempt.answers.extend(deferred);
@@ -344,30 +358,26 @@ impl Decider {
         .boxed()
     }
 
-    fn forward(&self, to: NodeId, group: GroupId, actions: Vec<Action>, until: Duration) -> AttemptFuture {
+    fn forward(&self, to: NodeId, group: GroupId, actions: Vec<Arc<Action>>, until: Duration) -> AttemptFuture {
         let left = until.saturating_sub(self.router.env.clock.now());
         let inner = left.saturating_sub(HOP_MARGIN);
-        let ids: Vec<String> = actions.iter().map(|action| action.request_id.clone()).collect();
         observe_forwarded("forward.sent", group, to, &actions);
         let (span, trace) = spans::forward(to, group);
-        let message = ForwardRequestV1 { group: group.0, deadline_ms: inner.as_millis() as u64, actions, trace };
+        let borrowed: Vec<&Action> = actions.iter().map(Arc::as_ref).collect();
+        let body =
+            ForwardRequestRef { group: group.0, deadline_ms: inner.as_millis() as u64, actions: borrowed, trace }
+                .to_bytes();
         let scope = RelayScope::Partition(group);
-        let call = self.router.replicas.rpc.send(to, Lane::Decide, KIND_FORWARD, message.to_bytes(), scope, left);
+        let call = self.router.replicas.rpc.send(to, Lane::Decide, KIND_FORWARD, body, scope, left);
         let router = self.router.clone();
         async move {
-            let all = |problem: Problem| Attempt {
-                answers: ids
-                    .iter()
-                    .map(|id| ItemAnswer { request_id: id.clone(), result: Err(problem.clone()) })
-                    .collect(),
-                leader: None,
-            };
+            let all = |problem: Problem| Attempt { answers: here::all(&actions, problem), leader: None };
             let Some(answer) = router.replicas.while_leading(group, to, call).await else {
                 return all(Problem::new(Code::OutcomeUnknown, "the partition's leader stopped responding"));
             };
             match answer {
                 Ok(bytes) => match ForwardResponseV1::from_bytes(&bytes) {
-                    Ok(answer) if answer.answers.len() == ids.len() => {
+                    Ok(answer) if answer.answers.len() == actions.len() => {
                         Attempt { answers: answer.answers, leader: answer.leader.map(NodeId) }
                     }
                     _ => all(Problem::new(
@@ -427,7 +437,7 @@ impl Decider {
                 break;
             }
             self.router.env.clock.sleep(pause).await;
-            let again = open.iter().map(|at| Action::clone(&part.actions[*at])).collect();
+            let again = open.iter().map(|at| part.actions[*at].clone()).collect();
             done = self.attempt_again(again, until).boxed().await;
         }
         let ids = part.actions.iter().map(|action| &action.request_id);
@@ -440,10 +450,15 @@ fn tenant_pending() -> Problem {
     Problem::new(Code::NotReady, "the tenant is being created; try again").retry_after_ms(100)
 }
 
+/// Returns how many leading actions fit into one message.
+fn actions_per_message(actions: &[Arc<Action>]) -> usize {
+    page_len_by(actions, MESSAGE_PAGE_BYTES_MAX, |action| encoded_bytes::<Action>(action))
+}
+
 /// Removes the actions that do not fit into one message, and returns a retryable error for each of
 /// them.
-fn defer_excess(actions: &mut Vec<Action>) -> Vec<ItemAnswer> {
-    let fitting = page_len(actions.as_slice(), MESSAGE_PAGE_BYTES_MAX);
+fn defer_excess(actions: &mut Vec<Arc<Action>>) -> Vec<ItemAnswer> {
+    let fitting = actions_per_message(actions);
     if fitting == actions.len() {
         return Vec::new();
     }
@@ -476,7 +491,7 @@ pub(crate) fn encode_answers(attempt: Attempt) -> Bytes {
 
 /// Reports each forwarded action to the simulator, as the partition, the peer node and the CRC32C
 /// of the request id.
-pub fn observe_forwarded(what: &'static str, group: GroupId, other: NodeId, actions: &[Action]) {
+pub fn observe_forwarded(what: &'static str, group: GroupId, other: NodeId, actions: &[Arc<Action>]) {
     for action in actions.iter().filter(|_| probe::ENABLED) {
         let crc = crc32c::crc32c(action.request_id.as_bytes());
         probe::observe(what, &[u64::from(group.0), other.0, u64::from(crc)]);
@@ -531,7 +546,8 @@ fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingRes
     let group = GroupId(request.group);
     let until = router.env.clock.now() + Duration::from_millis(request.deadline_ms);
     let replica = router.replicas.partition(group);
-    observe_forwarded("forward.taken", group, from, &request.actions);
+    let actions = share(request.actions);
+    observe_forwarded("forward.taken", group, from, &actions);
     let span = spans::forwarded(request.trace);
     let is_admitted = router.replicas.residency().admits(group, from) || probe::planted("forward-outside-residency");
     let attempt = match replica.as_ref().and_then(|replica| replica.leader_state()) {
@@ -541,18 +557,18 @@ fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingRes
                 "the leader of partition {group} rejected the request: node {from} is outside the regions that may \
                  store the partition's data"
             );
-            let answers = here::all(&request.actions, Problem::new(Code::NotReady, detail).retry_after_ms(200));
+            let answers = here::all(&actions, Problem::new(Code::NotReady, detail).retry_after_ms(200));
             async move { Attempt { answers, leader: None } }.boxed()
         }
-        Some(leader_state) => span.in_scope(|| decide_as_leader(router, leader_state, share(request.actions), until)),
-        None if probe::planted("forward-loop") => Decider::new(router).attempt(group, share(request.actions), until),
+        Some(leader_state) => span.in_scope(|| decide_as_leader(router, leader_state, actions, until)),
+        None if probe::planted("forward-loop") => Decider::new(router).attempt(group, actions, until),
         None => {
             let leader = replica.and_then(|replica| router.replicas.leader_hint(&replica.group));
             let leader = leader.filter(|_| !buggify!("forward.no-hint"));
             sometimes!(true, "a forwarded request reached a node that is not the leader");
             let problem =
                 Problem::new(Code::NotLeader, format!("this node does not lead partition {group}")).retry_after_ms(100);
-            let answers = here::all(&request.actions, problem);
+            let answers = here::all(&actions, problem);
             async move { Attempt { answers, leader } }.boxed()
         }
     };
@@ -582,11 +598,19 @@ mod tests {
 
     #[test]
     fn actions_that_do_not_fit_a_message_wait_for_the_next_attempt() {
-        let mut sent = actions(20, ACTION_BYTES_MAX);
+        let mut sent = share(actions(20, ACTION_BYTES_MAX));
         let deferred = defer_excess(&mut sent);
         assert_eq!((sent.len(), deferred.len(), deferred[0].request_id.as_str()), (5, 15, "5"));
         assert!(deferred.iter().all(|answer| class(answer) == Some(Class::Retry) && !is_final(answer)));
         assert!(defer_excess(&mut sent).is_empty());
+    }
+
+    #[test]
+    fn borrowed_and_owned_actions_have_the_same_encoding() {
+        let owned = ForwardRequestV1 { group: 2, deadline_ms: 9, actions: actions(3, 100), trace: None };
+        let borrowed =
+            ForwardRequestRef { group: 2, deadline_ms: 9, actions: owned.actions.iter().collect(), trace: None };
+        assert_eq!(borrowed.to_bytes(), owned.to_bytes());
     }
 
     #[test]

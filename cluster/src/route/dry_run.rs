@@ -29,7 +29,7 @@ use crate::decide::reply::{NameSources, dry_run_of, missing_user, name_unpriced}
 use crate::replicas::leaders::{call_leader, confirmed_local_leader, wrong_partition_error};
 use crate::route::here::agent_capacity_error;
 use crate::route::messages::{DryRunRequestV1, DryRunResponseV1};
-use crate::route::{Decider, GroupBatch, Router, Split};
+use crate::route::{Decider, GroupBatch, Router, Split, actions_per_message, share};
 
 /// Maximum time to wait for a quorum to confirm the leader.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
@@ -67,7 +67,7 @@ impl Decider {
     async fn query(&self, actions: Vec<Action>, until: Duration) -> Vec<Result<DryRunResult, Problem>> {
         let missing = || Err(Problem::new(Code::Internal, "the leader returned no result for this dry run"));
         let mut results: Vec<Result<DryRunResult, Problem>> = (0..actions.len()).map(|_| missing()).collect();
-        let Split { parts, refused, .. } = self.split(actions, |tenant| Err(self.unknown(tenant)));
+        let Split { parts, refused, .. } = self.split(&share(actions), |tenant| Err(self.unknown(tenant)));
         refused.into_iter().for_each(|(position, problem)| results[position] = Err(problem));
         let queries = parts.into_iter().map(|part| query_group(&self.router, part, until));
         for (positions, answers) in join_all(queries).await {
@@ -102,7 +102,7 @@ async fn query_group(
     while results.len() < actions.len() {
         let open = &actions[results.len()..];
         let left = until.saturating_sub(router.env.clock.now());
-        let page = open[..page_len(open, MESSAGE_PAGE_BYTES_MAX)].to_vec();
+        let page = open[..actions_per_message(open)].iter().map(Arc::as_ref).cloned().collect::<Vec<Action>>();
         let request = DryRunRequestV1 { group: group.0, deadline_ms: left.as_millis() as u64, actions: page };
         match call_leader(&router.replicas, group, &request, left).await {
             Ok(answers) if answers.is_empty() => break,

@@ -1,5 +1,8 @@
 //! RPC messages that carry actions to the leader of their partition.
 
+use bytes::Bytes;
+use rkyv::with::{Inline, Map};
+
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::decision::dry_run::DryRunAnswer;
@@ -44,6 +47,30 @@ message! {
         pub deadline_ms: u64,
         /// The actions to evaluate.
         pub actions: Vec<Action>,
+    }
+}
+
+/// A [`ForwardRequestV1`] that borrows its actions, which the sender keeps for retries. Both types
+/// have the same encoding.
+#[derive(rkyv::Archive, rkyv::Serialize)]
+pub struct ForwardRequestRef<'a> {
+    /// See [`ForwardRequestV1::group`].
+    pub group: u32,
+    /// See [`ForwardRequestV1::deadline_ms`].
+    pub deadline_ms: u64,
+    /// See [`ForwardRequestV1::actions`].
+    #[rkyv(with = Map<Inline>)]
+    pub actions: Vec<&'a Action>,
+    /// See [`ForwardRequestV1::trace`].
+    pub trace: Option<TraceParentV1>,
+}
+
+impl ForwardRequestRef<'_> {
+    /// Encodes the request.
+    pub fn to_bytes(&self) -> Bytes {
+        let capacity: usize = self.actions.iter().map(|action| action.text_bytes() + size_of::<Action>()).sum();
+        let bytes = rkyv::api::high::to_bytes_in::<_, rkyv::rancor::Error>(self, Vec::<u8>::with_capacity(capacity));
+        Bytes::from(bytes.expect("encoding into memory cannot fail"))
     }
 }
 
