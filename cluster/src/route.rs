@@ -34,10 +34,12 @@ use crate::audit::reader::AuditReader;
 use crate::audit::signing::CheckpointSigner;
 use crate::control::ControlClient;
 use crate::decide::LeaderContext;
+use crate::decide::actor::term::LeaderState;
 use crate::quota::Quota;
 use crate::replicas::LocalReplicas;
 use crate::replicas::leaders::unknown_home;
 use crate::route::breaker::{Breakers, ReachableNodes};
+use crate::route::forwarded::{ForwardedBytes, share_exceeded};
 use crate::route::here::{Attempt, decide_as_leader};
 use crate::route::messages::{
     DryRunRequestV1, DryRunResponseV1, ForwardRequestRef, ForwardRequestV1, ForwardResponseV1, KIND_FORWARD,
@@ -55,6 +57,7 @@ mod breaker;
 mod denial;
 mod dry_run;
 mod external_spans;
+pub mod forwarded;
 pub mod here;
 pub mod messages;
 
@@ -79,6 +82,7 @@ pub struct Router {
     pub signer: Arc<CheckpointSigner>,
     pub proofs: Arc<Proofs>,
     pub quota: Arc<Quota>,
+    pub forwarded: ForwardedBytes,
 }
 
 type AttemptFuture = BoxFuture<'static, Attempt>;
@@ -560,7 +564,7 @@ fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingRes
             let answers = here::all(&actions, Problem::new(Code::NotReady, detail).retry_after_ms(200));
             async move { Attempt { answers, leader: None } }.boxed()
         }
-        Some(leader_state) => span.in_scope(|| decide_as_leader(router, leader_state, actions, until)),
+        Some(leader_state) => span.in_scope(|| decide_forwarded(router, leader_state, actions, until)),
         None if probe::planted("forward-loop") => Decider::new(router).attempt(group, actions, until),
         None => {
             let leader = replica.and_then(|replica| router.replicas.leader_hint(&replica.group));
@@ -573,6 +577,34 @@ fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingRes
         }
     };
     Some(attempt.map(encode_answers).instrument(span).boxed())
+}
+
+/// Starts deciding the forwarded actions that fit into their tenants' shares of this node's memory,
+/// and rejects the others.
+fn decide_forwarded(
+    router: Arc<Router>,
+    leader_state: Arc<LeaderState>,
+    mut actions: Vec<Arc<Action>>,
+    until: Duration,
+) -> AttemptFuture {
+    let permit = router.forwarded.reserve(actions.iter().map(Arc::as_ref));
+    let mut rejected: Vec<(usize, String)> = Vec::new();
+    if !permit.admits_all {
+        let excess = actions.iter().enumerate().filter(|(_, action)| !permit.admits(&action.tenant));
+        rejected.extend(excess.map(|(position, action)| (position, action.request_id.clone())));
+        actions.retain(|action| permit.admits(&action.tenant));
+    }
+
+    let admitted = decide_as_leader(router, leader_state, actions, until);
+    async move {
+        let mut attempt = admitted.await;
+        drop(permit);
+        for (position, request_id) in rejected {
+            attempt.answers.insert(position, ItemAnswer { request_id, result: Err(share_exceeded()) });
+        }
+        attempt
+    }
+    .boxed()
 }
 
 rpcs! {

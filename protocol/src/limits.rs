@@ -80,6 +80,12 @@ pub const ENTRIES_IN_FLIGHT_MAX: usize = 32;
 /// of commands that wait to be batched into Raft entries. Each tenant is limited to its fair share,
 /// beyond which its new actions are rejected.
 pub const WAITING_PER_GROUP_MAX: usize = 16_384;
+/// Maximum size of the actions that other nodes have forwarded to a node and that await a response.
+/// Each tenant is limited to its fair share.
+pub const FORWARDED_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// Bytes that each action counts towards [`FORWARDED_BYTES_MAX`] in addition to its text, for its
+/// task, queue entries and response.
+pub const FORWARDED_OVERHEAD_BYTES: usize = 4 * 1024;
 /// Maximum number of queued actions per agent.
 pub const AGENT_PENDING_MAX: usize = 2_048;
 /// Maximum number of queued actions per session of an agent.

@@ -27,6 +27,7 @@ use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::leaf;
 use crate::decide::reply::{NameSources, dry_run_of, missing_user, name_unpriced};
 use crate::replicas::leaders::{call_leader, confirmed_local_leader, wrong_partition_error};
+use crate::route::forwarded::share_exceeded;
 use crate::route::here::agent_capacity_error;
 use crate::route::messages::{DryRunRequestV1, DryRunResponseV1};
 use crate::route::{Decider, GroupBatch, Router, Split, actions_per_message, share};
@@ -116,7 +117,12 @@ async fn query_group(
 impl DryRunRequestV1 {
     /// Evaluates the actions as a dry run. The node must first confirm with a quorum that it is the
     /// partition's leader.
-    pub(crate) async fn handle(self, router: Arc<Router>, _: NodeId) -> DryRunResponseV1 {
+    pub(crate) async fn handle(self, router: Arc<Router>, from: NodeId) -> DryRunResponseV1 {
+        let permit = (from != router.options.node).then(|| router.forwarded.reserve(self.actions.iter()));
+        if permit.as_ref().is_some_and(|permit| !permit.admits_all) {
+            return Err(share_exceeded().into());
+        }
+
         let max_wait = Duration::from_millis(self.deadline_ms).min(CONFIRM_TIMEOUT);
         let (_, leader_state) = confirmed_local_leader(&router.replicas, GroupId(self.group), max_wait).await?;
         leader_state.check_may_decide()?;

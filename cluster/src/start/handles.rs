@@ -202,7 +202,7 @@ impl NodeHandles {
             tenants = Tenants { uses: env, topology, rules, replicas, control, reader, agents; }
             splits = Splits { uses: env, topology, agent_names, replicas, control; defaults: copies, progress; }
             router = Router { uses: env, options, topology, prepared, rules, context, replicas, control, reader,
-                signer, proofs, quota; }
+                signer, proofs, quota; defaults: forwarded; }
             stats = Stats { uses: env, options, topology, rpc, rules, replicas, reader,
                 segment_writer, agents; defaults: sla, refusals, refusals_checked; }
             admission = AdmissionState { uses: env, topology, rpc; defaults: bans, floods; }

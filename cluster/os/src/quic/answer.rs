@@ -34,10 +34,11 @@ const UNIT_BYTES: usize = 8 * 1024;
 /// Returns the number of permits in a stream's semaphore. This limits the number of in-flight
 /// calls. Each permit covers [`UNIT_BYTES`], so the in-flight requests also total at most 32 MiB.
 /// [`Lane::Bulk`] has large responses, such as snapshot chunks, so it is limited to 16 MiB of
-/// requests and 16 calls.
+/// requests and 16 calls. On [`Lane::Decide`], the service bounds the bytes per tenant instead.
 fn units(lane: Lane) -> usize {
     match lane {
-        Lane::Pulse | Lane::Log | Lane::Control | Lane::Decide => 4_096,
+        Lane::Pulse | Lane::Log | Lane::Control => 4_096,
+        Lane::Decide => transport::DECIDE_CALLS_MAX,
         Lane::Bulk => 2_048,
     }
 }

@@ -30,7 +30,7 @@ const TAKEN_CALLS_MAX: usize = 256;
 /// Calls are batched into one write until it reaches this size, in bytes.
 const WRITE_BYTES: usize = 64 * 1024;
 /// Maximum number of in-flight calls per lane, each of which uses about 60 bytes. At this limit the
-/// lane stops sending, and its queue fills up.
+/// lane stops sending, and its queue fills up. [`Lane::Decide`] has a higher limit.
 const UNANSWERED_MAX: usize = 8_192;
 /// While the table of in-flight calls is full, it is scanned at this interval for callers that have
 /// stopped waiting.
@@ -85,7 +85,7 @@ impl LaneTask {
     async fn session(&mut self, connection: Connection) {
         let Ok((mut send, receive)) = connection.open_bi().await else { return };
         let _closed = send.set_priority(transport::priority(self.lane));
-        let unanswered = Arc::new(InFlightCalls::default());
+        let unanswered = Arc::new(InFlightCalls::new(self.lane));
         let (over_sender, mut over) = oneshot::channel();
         let reader = AnswerReader {
             to: self.to,
@@ -153,19 +153,23 @@ impl LaneTask {
 }
 
 /// The calls that were written to one connection and are waiting for a response.
-#[derive(Default)]
 struct InFlightCalls {
     table: Mutex<Table>,
     capacity: Notify,
 }
 
-#[derive(Default)]
 struct Table {
+    calls_max: usize,
     last: u32,
     callers: BTreeMap<u32, oneshot::Sender<Result<Bytes, TransportError>>>,
 }
 
 impl InFlightCalls {
+    fn new(lane: Lane) -> Self {
+        let calls_max = if lane == Lane::Decide { transport::DECIDE_CALLS_MAX } else { UNANSWERED_MAX };
+        Self { table: Mutex::new(Table { calls_max, last: 0, callers: BTreeMap::new() }), capacity: Notify::new() }
+    }
+
     /// Encodes calls from the front of `held` and registers them as in flight. Encodes nothing if
     /// the table of in-flight calls is full.
     ///
@@ -204,10 +208,10 @@ impl InFlightCalls {
 
 impl Table {
     fn has_capacity(&mut self) -> bool {
-        if self.callers.len() >= UNANSWERED_MAX {
+        if self.callers.len() >= self.calls_max {
             self.callers.retain(|_, caller| !caller.is_closed());
         }
-        self.callers.len() < UNANSWERED_MAX
+        self.callers.len() < self.calls_max
     }
 
     /// Registers a caller and returns its call number. Numbers wrap around after 2^32 calls, and

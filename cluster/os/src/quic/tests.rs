@@ -200,6 +200,23 @@ async fn a_call_that_was_sent_and_not_answered_is_lost() {
 }
 
 #[tokio::test]
+async fn forwarded_actions_that_wait_at_the_leader_do_not_block_later_calls() {
+    let authority = Authority::new();
+    let one = Node::start(&authority, 1);
+    let two = Node::start(&authority, 2);
+    let _heard = Echo::serve(&two);
+    introduce(&[&one, &two], &[]);
+
+    let mut waiting = Vec::new();
+    while waiting.len() < 9_000 {
+        for _ in 0..1_000 {
+            waiting.push(one.transport.call(NodeId(2), Lane::Decide, 7, Bytes::from_static(b"never"), LONG));
+        }
+        one.call(2, Lane::Decide, b"another tenant", LONG).await.expect("the stream is still read");
+    }
+}
+
+#[tokio::test]
 async fn a_peer_that_restarts_is_reached_again() {
     let authority = Authority::new();
     let one = Node::start(&authority, 1);

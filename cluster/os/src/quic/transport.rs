@@ -15,6 +15,7 @@ use ring::{hkdf, hmac};
 use rustls_pki_types::PrivateKeyDer;
 
 use nethical_env::{Lane, Scope};
+use nethical_protocol::limits::{FORWARDED_BYTES_MAX, FORWARDED_OVERHEAD_BYTES};
 
 use super::runtime::ScopeRuntime;
 
@@ -40,6 +41,11 @@ const FIRST_ID_BYTES: usize = 20;
 /// Maximum number of connection attempts waiting for the accept loop. quinn refuses further
 /// attempts.
 const INCOMING_MAX: usize = 128;
+
+/// Maximum number of in-flight calls on [`Lane::Decide`]. It exceeds the number of forwarded actions
+/// that a node admits. A flooding tenant's actions are therefore rejected before they block the
+/// stream, which all tenants share.
+pub(super) const DECIDE_CALLS_MAX: usize = FORWARDED_BYTES_MAX / FORWARDED_OVERHEAD_BYTES + 4_096;
 
 /// Close code: the node is shutting down.
 pub(super) const CLOSE_STOPPING: VarInt = VarInt::from_u32(0);
