@@ -3,6 +3,8 @@
 //! the same request ids until every action has a final result or the deadline expires. A result is
 //! a decision, an error that means no decision was made, or an `outcome-unknown` error.
 //!
+//! Retries after `overloaded` are limited, so that they do not multiply the load.
+//!
 //! Batches are submitted in the order in which [`Decider::decide`] is called, regardless of when
 //! the returned futures are awaited. This is because the first attempt for every part has already
 //! started when that function returns.
@@ -38,6 +40,7 @@ use crate::decide::actor::term::LeaderState;
 use crate::quota::Quota;
 use crate::replicas::LocalReplicas;
 use crate::replicas::leaders::unknown_home;
+use crate::route::backoff::{OverloadBackoff, Rejection, overload_delay};
 use crate::route::breaker::{Breakers, ReachableNodes};
 use crate::route::forwarded::{ForwardedBytes, share_exceeded};
 use crate::route::here::{Attempt, decide_as_leader};
@@ -53,6 +56,7 @@ use crate::runtime::rpc::{PendingResponse, rpcs};
 use crate::runtime::spans;
 use crate::runtime::topology::{TopologyWatch, check_joined};
 
+mod backoff;
 mod breaker;
 mod denial;
 mod dry_run;
@@ -139,7 +143,8 @@ impl Decider {
     /// Decides a batch of actions within the time limit `deadline`, and returns one result per
     /// action. See the module documentation for the ordering guarantee.
     pub fn decide(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'static, Vec<ItemAnswer>> {
-        let until = self.router.env.clock.now() + deadline;
+        let started_at = self.router.env.clock.now();
+        let until = started_at + deadline;
         let span = spans::route();
         let actions = share(actions);
         let Split { parts, waiting, refused } = self.split(&actions, |tenant| self.request_tenant(tenant));
@@ -157,10 +162,16 @@ impl Decider {
         // Most requests go to one partition, so their results are already in order.
         if started.len() == 1 && refused.is_empty() {
             let (part, first) = started.remove(0);
-            return decider.run_to_completion(part, first, until).map(|(_, answers)| answers).instrument(span).boxed();
+            return decider
+                .run_to_completion(part, first, started_at, until)
+                .map(|(_, answers)| answers)
+                .instrument(span)
+                .boxed();
         }
         async move {
-            let parts = started.into_iter().map(|(part, first)| decider.clone().run_to_completion(part, first, until));
+            let parts = started
+                .into_iter()
+                .map(|(part, first)| decider.clone().run_to_completion(part, first, started_at, until));
             let answered = join_all(parts).await;
             let mut answers: Vec<Option<ItemAnswer>> = vec![None; actions.len()];
             for (position, problem) in refused {
@@ -404,26 +415,29 @@ impl Decider {
     }
 
     /// Awaits the first attempt, then retries every retryable action with the same request id until
-    /// all actions have a final result or the deadline expires.
+    /// all actions have a final result, the deadline expires or [`OverloadBackoff`] gives up.
     async fn run_to_completion(
         self,
         part: Part,
         first: AttemptFuture,
+        started_at: Duration,
         until: Duration,
     ) -> (Vec<usize>, Vec<ItemAnswer>) {
-        let mut answers: Vec<Option<ItemAnswer>> = Vec::new();
         let mut open: Vec<usize> = (0..part.actions.len()).collect();
         let mut was_unknown = vec![false; part.actions.len()];
-        let mut done = first.await;
+        let done = first.await;
         part.group.into_iter().for_each(|group| self.record_leader(group, &done));
-        // Results are large, so they are allocated only after the first attempt has completed.
-        answers.resize(part.actions.len(), None);
+        let mut answers = done.answers;
+        let mut backoff = OverloadBackoff::new(until.saturating_sub(started_at));
+        let mut attempted_at = started_at;
         for round in 0usize.. {
-            for (at, answer) in std::mem::take(&mut open).into_iter().zip(done.answers) {
+            let attempted = open.len();
+            for at in std::mem::take(&mut open) {
+                let answer = &answers[at];
                 let class = answer.result.as_ref().err().map(|problem| problem.code.class());
-                was_unknown[at] |= class == Some(Class::Unknown) && !is_final(&answer);
-                let settles_nothing = was_unknown[at] && is_from_memory(&answer);
-                if matches!(class, Some(Class::Retry | Class::Unknown)) && !is_final(&answer) || settles_nothing {
+                was_unknown[at] |= class == Some(Class::Unknown) && !is_final(answer);
+                let settles_nothing = was_unknown[at] && is_from_memory(answer);
+                if matches!(class, Some(Class::Retry | Class::Unknown)) && !is_final(answer) || settles_nothing {
                     open.push(at);
                 } else if let Some(group) =
                     part.group.filter(|_| answer.result.is_ok() && buggify!("decide.repeat-answered"))
@@ -433,20 +447,36 @@ impl Decider {
                     let repeated = self.attempt(group, vec![part.actions[at].clone()], until);
                     self.router.env.scope.spawn(repeated);
                 }
-                answers[at] = Some(answer);
             }
-            let pause = Duration::from_millis(RETRY_PAUSES_MS[round.min(RETRY_PAUSES_MS.len() - 1)]);
-            let is_hopeless = || part.group.is_some_and(|group| self.breakers.is_open(group));
-            if open.is_empty() || self.router.env.clock.now() + pause >= until || is_hopeless() {
+            if open.is_empty() || part.group.is_some_and(|group| self.breakers.is_open(group)) {
                 break;
             }
+
+            // An action with an unknown outcome is retried despite overload, to learn its result.
+            let overload = open.iter().try_fold(Duration::ZERO, |longest, at| {
+                overload_delay(&answers[*at]).filter(|_| !was_unknown[*at]).map(|delay| delay.max(longest))
+            });
+            let now = self.router.env.clock.now();
+            let left = until.saturating_sub(now);
+            let pause = match overload {
+                Some(delay) => {
+                    let took = now.saturating_sub(attempted_at);
+                    backoff.pause(Rejection { delay, took, left, made_progress: open.len() < attempted })
+                }
+                None => Some(Duration::from_millis(RETRY_PAUSES_MS[round.min(RETRY_PAUSES_MS.len() - 1)])),
+            };
+            let Some(pause) = pause.filter(|pause| *pause < left) else { break };
             self.router.env.clock.sleep(pause).await;
+
+            attempted_at = now + pause;
             let again = open.iter().map(|at| part.actions[*at].clone()).collect();
-            done = self.attempt_again(again, until).boxed().await;
+            let retried = self.attempt_again(again, until).boxed().await;
+            for (at, answer) in open.iter().zip(retried.answers) {
+                answers[*at] = answer;
+            }
         }
-        let ids = part.actions.iter().map(|action| &action.request_id);
-        let settled = answers.into_iter().zip(ids).zip(was_unknown);
-        (part.positions, settled.map(|((answer, id), unknown)| settle(answer, id, unknown)).collect())
+        let settled = answers.into_iter().zip(was_unknown).map(|(answer, unknown)| settle(answer, unknown));
+        (part.positions, settled.collect())
     }
 }
 
@@ -522,18 +552,17 @@ fn is_from_memory(answer: &ItemAnswer) -> bool {
 /// Determines the final result of an action. If an earlier attempt had an unknown outcome, the
 /// action may already have been decided. A retryable error would wrongly imply that it was not, so
 /// the error is replaced with `outcome-unknown`.
-fn settle(answer: Option<ItemAnswer>, id: &str, was_unknown: bool) -> ItemAnswer {
-    let unknown = |answer: &ItemAnswer| matches!(&answer.result, Err(problem) if problem.code == Code::OutcomeUnknown);
-    sometimes!(was_unknown || answer.as_ref().is_none_or(unknown), "a decision's outcome was unknown");
+fn settle(answer: ItemAnswer, was_unknown: bool) -> ItemAnswer {
+    let is_unknown = matches!(&answer.result, Err(problem) if problem.code == Code::OutcomeUnknown);
+    sometimes!(was_unknown || is_unknown, "a decision's outcome was unknown");
     match answer {
-        None => lost(id),
-        Some(ItemAnswer { request_id, result: Err(problem) })
+        ItemAnswer { request_id, result: Err(problem) }
             if was_unknown && (problem.code.class() == Class::Retry || problem.code == Code::DenialRepeated) =>
         {
             let detail = format!("an earlier attempt got no response, and the last attempt failed: {}", problem.detail);
             ItemAnswer { request_id, result: Err(Problem::new(Code::OutcomeUnknown, detail)) }
         }
-        Some(answer) => answer,
+        answer => answer,
     }
 }
 
