@@ -40,6 +40,7 @@ use crate::decide::actor::term::LeaderState;
 use crate::quota::Quota;
 use crate::replicas::LocalReplicas;
 use crate::replicas::leaders::unknown_home;
+use crate::route::active_tenants::ActiveTenants;
 use crate::route::backoff::{OverloadBackoff, Rejection, overload_delay};
 use crate::route::breaker::{Breakers, ReachableNodes};
 use crate::route::forwarded::{ForwardedBytes, share_exceeded};
@@ -56,6 +57,7 @@ use crate::runtime::rpc::{PendingResponse, rpcs};
 use crate::runtime::spans;
 use crate::runtime::topology::{TopologyWatch, check_joined};
 
+pub mod active_tenants;
 mod backoff;
 mod breaker;
 mod denial;
@@ -87,6 +89,7 @@ pub struct Router {
     pub proofs: Arc<Proofs>,
     pub quota: Arc<Quota>,
     pub forwarded: ForwardedBytes,
+    pub active_tenants: Arc<ActiveTenants>,
 }
 
 type AttemptFuture = BoxFuture<'static, Attempt>;
@@ -616,6 +619,11 @@ fn decide_forwarded(
     mut actions: Vec<Arc<Action>>,
     until: Duration,
 ) -> AttemptFuture {
+    let now = router.env.clock.now();
+    for run in actions.chunk_by(|left, right| left.tenant == right.tenant) {
+        router.active_tenants.mark(&run[0].tenant, now);
+    }
+
     let permit = router.forwarded.reserve(actions.iter().map(Arc::as_ref));
     let mut rejected: Vec<(usize, String)> = Vec::new();
     if !permit.admits_all {

@@ -30,14 +30,14 @@ ATTACKERS = {
 
 class Cluster:
     def __init__(self, binary, directory, port, is_defended=False):
-        """Bans and load shedding are off by default, so that all inputs reach the parsers."""
+        """Bans are off by default, so that all inputs reach the parsers."""
         self.binary, self.directory, self.token = binary, directory, secrets.token_hex(16)
         self.http_ports = [port + node for node in NODES]
         self.quic_ports = [port + 10 + node for node in NODES]
         self.peer_ports = [port + 110 + node for node in NODES]
         self.seats, self.let_in = asyncio.Queue(), set()
         settings = [f"admin_token={self.token}"]
-        settings += ["overload_throttle_percent=5"] if is_defended else [f"proxies={HOST}"]
+        settings += [] if is_defended else [f"proxies={HOST}"]
         command = [binary, "dev", f"--data={directory}"]
         command += [f"--http-base={port}", f"--quic-base={port + 10}"]
         command += [f"--set=listener.{setting}" for setting in settings]

@@ -3,8 +3,8 @@
 
     tests/hostile/floods.py target/release/nethical [PART_OF_A_NAME]
 
-The run fails if the quiet tenant's p99 latency is more than three times its p99 without a flood, or
-if any of its requests fails. Each flood uses a single API key. The host must otherwise be idle.
+The run fails if the quiet tenant's p99 latency exceeds 200 ms, or if any of its requests fails.
+Each flood uses a single API key. The host must otherwise be idle.
 """
 
 import asyncio
@@ -40,10 +40,11 @@ FLOODS = [
     ("audit query", 8, None),
 ]
 QUIET_PER_SECOND, MEASURED_S = 100, 6
-# Seconds that the nodes are given to detect a flood before the measurement starts.
+# Seconds in which a flood builds its backlog before the measurement starts.
 ONSET_S = 3
 # Maximum ratio of p99 to median latency without a flood. Above it, the host is too noisy.
 QUIET_SPREAD_MAX = 5
+P99_MS_MAX = 200
 PORT = 23_400
 
 
@@ -119,7 +120,7 @@ def main(binary, wanted=""):
             flood = attacker.apply_async(run, (port, requests, rate, ONSET_S + MEASURED_S))
             _, onset, _ = measure(ONSET_S)
             median, p99, failed = measure(MEASURED_S)
-            is_over |= p99 > 3 * alone or failed > 0
+            is_over |= p99 > P99_MS_MAX or failed > 0
             print(
                 f"{f'{count} x {name}' + (f' at {rate}/s' if rate else ''):42}",
                 f"median {median:5.1f} ms, p99 {p99:6.1f} ms ({p99 / alone:4.1f} x), {failed} failed;",

@@ -53,7 +53,7 @@ fn read_as_everything(bytes: &[u8]) {
         SearchRequestV1, PublishedRequestV1, CoverRequestV1, CosignRequestV1, OpenBodiesRequestV1, KekRequestV1, SeedsRequestV1,
         ReplicasRequestV1, SegmentRequestV1, SegmentPartRequestV1, DryRunRequestV1, RefusalsRequestV1, BansV1, AgentsLeftRequestV1, BootstrapRecordV1,
         client::DecideV1, client::DecidedV1, client::ProblemV1, client::SettleV1, client::SettledV1,
-        client::IdentifyV1, client::IdentifiedV1, crate::admission::floods::LoadReportV1,
+        client::IdentifyV1, client::IdentifiedV1,
     );
     let shared = Bytes::copy_from_slice(bytes);
     let _ = codec::decode_append(&shared);

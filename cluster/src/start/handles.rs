@@ -202,10 +202,10 @@ impl NodeHandles {
             tenants = Tenants { uses: env, topology, rules, replicas, control, reader, agents; }
             splits = Splits { uses: env, topology, agent_names, replicas, control; defaults: copies, progress; }
             router = Router { uses: env, options, topology, prepared, rules, context, replicas, control, reader,
-                signer, proofs, quota; defaults: forwarded; }
+                signer, proofs, quota; defaults: forwarded, active_tenants; }
             stats = Stats { uses: env, options, topology, rpc, rules, replicas, reader,
                 segment_writer, agents; defaults: sla, refusals, refusals_checked; }
-            admission = AdmissionState { uses: env, topology, rpc; defaults: bans, floods; }
+            admission = AdmissionState { uses: env, topology, rpc; defaults: bans; }
             cluster_keys = ClusterKeys { uses: control, auth, repository; defaults: generating, rotating; }
             backups = Backups { uses: env, options, topology, rpc, keys, replicas, storage; owns: repository, started_at;
                 defaults: verified; }

@@ -227,9 +227,6 @@ declare_settings! {
         "Maximum number of actions per second that this node accepts from each tenant, or 0 for no limit.";
     requests_per_second: u32 = "listener.requests_per_second", Integer(0, 10_000_000), default("0"),
         "Maximum number of requests per second that this node accepts from each client address, or 0 for no limit.";
-    overload_throttle_percent: u64 = "listener.overload_throttle_percent", Integer(1, 100), default("100"),
-        "Minimum percentage of its request rate that a throttled tenant keeps. A tenant is throttled if it overloads \
-        the node while other tenants are active.";
     admin_token: Option<String> = "listener.admin_token", Kind::AdminToken, SECRET,
         "The initial admin token, or `sha256:` and its digest. If unset, local callers can request decisions without a credential.";
     developer_token: Option<String> = "listener.developer_token", Kind::Token, SECRET,

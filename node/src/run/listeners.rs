@@ -1,14 +1,12 @@
 //! Opens a node's client listeners and its health listener.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Context;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use nethical_cluster::admission::fairness;
 use nethical_cluster::api::Service;
 use nethical_cluster::cluster_keys;
 use nethical_cluster::start::handles::NodeHandles;
@@ -43,26 +41,15 @@ pub fn bans(config: &NodeConfig, handles: &NodeHandles) -> Arc<Bans> {
     Arc::new(Bans::with_exempt_networks(spared, &handles.admission))
 }
 
-/// Creates the node's admission control, and starts the task that detects congestion and throttles
-/// tenants that overload the node.
-fn admission(config: &NodeConfig, scope: &Scope, handles: &NodeHandles, bans: Arc<Bans>) -> Arc<Admission> {
-    let runtime = tokio::runtime::Handle::current().metrics();
-    let busy = move || {
-        let workers = (0..runtime.num_workers()).map(|worker| runtime.worker_total_busy_duration(worker));
-        workers.sum::<Duration>() / runtime.num_workers() as u32
-    };
+/// Creates the node's admission control.
+fn admission(config: &NodeConfig, handles: &NodeHandles, bans: Arc<Bans>) -> Arc<Admission> {
     let settings = Settings {
         requires_credentials: config.admin_token.is_some(),
         developer_token: config.developer_token.clone(),
         actions_per_second: config.actions_per_second,
         requests_per_second: config.requests_per_second,
     };
-    let admission = Admission::new(settings, bans, handles.admission.floods.clone(), handles.env.clock.clone());
-
-    let pacer = admission.rates.pacer.clone();
-    let record_delay = move |delay: Duration| pacer.record_scheduling_delay(delay);
-    scope.spawn(fairness::judge(handles.admission.clone(), config.overload_throttle_percent, busy, record_delay));
-    admission
+    Admission::new(settings, bans, handles.router.active_tenants.clone(), handles.env.clock.clone())
 }
 
 /// Raises the process's soft limit on open files, which is often 1,024, to the hard limit. Returns
@@ -97,7 +84,7 @@ pub async fn open(
         supervisor.register(handlers);
         cluster_keys::register(&handles.cluster_keys, handlers, Ca::successor);
     }));
-    let admission = admission(config, scope, handles, bans.clone());
+    let admission = admission(config, handles, bans.clone());
     let options = http::Options {
         body_bytes_max: config.body_bytes_max,
         public_url: config.public_url.clone(),
@@ -112,7 +99,6 @@ pub async fn open(
         tls: shown_tls,
         connections_max: allow_connections(),
         bans: bans.clone(),
-        pacer: admission.rates.pacer.clone(),
         proxies: config.proxies.as_slice().into(),
         ..Default::default()
     };

@@ -8,15 +8,16 @@
 //! | request bytes and batched actions | a fair share per tenant | [`fair_share`] |
 //! | administrative operations | a few permits per tenant | [`operations`] |
 //! | CPU time spent outside decisions | a rate limit per credential and per tenant | [`cpu`] |
-//! | actions | a queue per tenant, which throttles floods and sheds by queueing delay | [`rates`] |
-//! | the runtime's run queue | actions and TLS handshakes are paced while it is long | [`pacer`] |
-//! | the cluster's internal queues | a congested node limits each tenant's actions in progress | [`window`] |
+//! | actions | an optional rate limit per tenant | [`rates`] |
+//!
+//! The listeners do not estimate the cluster's load. Actions wait in a fair queue on the leader of their
+//! partition, which sees the load of all listeners.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nethical_cluster::admission::floods::Floods;
+use nethical_cluster::route::active_tenants::ActiveTenants;
 use nethical_env::Clock;
 use nethical_env::rate_limit::{RateLimiter, cost_of};
 use nethical_protocol::control::caller::{Caller, Role};
@@ -28,14 +29,11 @@ use bans::Bans;
 use fair_share::{FairShare, Permit, holder_of};
 
 pub mod bans;
-mod codel;
 pub mod connections;
 pub mod cpu;
 pub mod fair_share;
 pub mod operations;
-pub mod pacer;
 pub mod rates;
-mod window;
 
 use cpu::CpuLimiter;
 use operations::OperationLimiter;
@@ -62,8 +60,8 @@ pub struct Admission {
     pub settings: Settings,
     /// Client addresses that are banned for sending too many bad requests.
     pub bans: Arc<Bans>,
-    /// Per-tenant rate limits on actions.
-    pub rates: Rates,
+    /// Per-tenant rate limits on actions, if the operator has configured a rate.
+    pub rates: Option<Rates>,
     /// Per-caller limits on CPU time.
     pub cpu: CpuLimiter,
     /// The memory budget, in bytes, for requests in flight.
@@ -72,15 +70,15 @@ pub struct Admission {
     /// Per-tenant limits on concurrent administrative operations.
     pub operations: OperationLimiter,
     addresses: RateLimiter<IpAddr>,
-    clock: Arc<dyn Clock>,
+    pub(super) clock: Arc<dyn Clock>,
 }
 
 impl Admission {
     /// Creates the admission control state for a node.
-    pub fn new(settings: Settings, bans: Arc<Bans>, floods: Arc<Floods>, clock: Arc<dyn Clock>) -> Arc<Self> {
+    pub fn new(settings: Settings, bans: Arc<Bans>, active: Arc<ActiveTenants>, clock: Arc<dyn Clock>) -> Arc<Self> {
         Arc::new(Self {
-            rates: Rates::new(settings.actions_per_second, floods.clone(), clock.clone()),
-            cpu: CpuLimiter::new(floods, clock.clone()),
+            rates: Rates::new(settings.actions_per_second, clock.clone()),
+            cpu: CpuLimiter::new(active, clock.clone()),
             request_bytes: FairShare::new(BODIES_BYTES_MAX),
             batched_actions: FairShare::new(BATCHED_ACTIONS_MAX),
             operations: OperationLimiter::default(),

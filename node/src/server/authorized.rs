@@ -83,7 +83,7 @@ impl Authorized {
     pub fn new(service: &Arc<dyn Service>, admission: &Arc<Admission>, caller: Arc<Caller>, origin: Origin) -> Self {
         let service = service.clone();
         let admission = admission.clone();
-        let account = Account::of(&caller, origin.address);
+        let account = Account::of(caller.clone(), origin.address);
         Self { service, caller, admission, origin, account, weight: Arc::default() }
     }
 
@@ -100,7 +100,6 @@ impl Authorized {
         if self.admission.cpu.delay(&self.account).is_none() {
             return Ok(());
         }
-        let _open = self.admission.rates.keep_slowed(&self.account.holder);
         self.admission.cpu.admit(&self.account).await
     }
 

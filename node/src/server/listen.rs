@@ -30,7 +30,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, Interest};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio_io_timeout::TimeoutWriter;
 use tokio_rustls::TlsAcceptor;
 use tower::ServiceExt;
@@ -41,7 +41,6 @@ use nethical_protocol::network::Network;
 
 use super::admission::bans::{BanReason, Bans};
 use super::admission::connections::{Buffered, ConnectionPermit, ConnectionTable};
-use super::admission::pacer::Pacer;
 use super::tls::names_in;
 use super::{Stop, forwarded, stopped};
 
@@ -56,6 +55,8 @@ const REQUEST_BYTES: usize = 8 * 1024;
 const STREAMS_PER_CONNECTION_MAX: u32 = 128;
 /// Maximum size of a request's headers. Each connection may buffer this many bytes.
 const HEADER_BYTES_MAX: usize = 32 * 1024;
+/// Maximum number of TLS handshakes that start before the runtime's other tasks get a turn.
+const HANDSHAKES_PER_TURN: usize = 4;
 /// The connection preface that a client sends to start HTTP/2 with prior knowledge (RFC 9113 §3.4).
 const HTTP2_PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The record type of a TLS handshake, which is the first byte of every TLS connection (RFC 8446
@@ -87,8 +88,6 @@ pub struct Options {
     pub tls: Option<watch::Receiver<Arc<rustls::ServerConfig>>>,
     /// The table of banned client addresses.
     pub bans: Arc<Bans>,
-    /// Paces TLS handshakes while the node is congested.
-    pub pacer: Arc<Pacer>,
     /// The proxies whose `X-Forwarded-For` header is trusted.
     pub proxies: Arc<[Network]>,
 }
@@ -104,7 +103,6 @@ impl Default for Options {
             drain_wait: Duration::from_secs(10),
             tls: None,
             bans: Arc::default(),
-            pacer: Arc::default(),
             proxies: Arc::default(),
         }
     }
@@ -142,7 +140,8 @@ impl Link {
 /// Connection tasks are spawned in `scope`.
 pub async fn serve(listener: TcpListener, router: Router, options: Options, scope: Scope, mut stop: Stop) {
     let permits = ConnectionTable::new(options.name, options.connections_max);
-    let host = Host { router, options, scope, stop: stop.clone() };
+    let handshakes = Arc::new(Semaphore::new(HANDSHAKES_PER_TURN));
+    let host = Host { router, options, handshakes, scope, stop: stop.clone() };
     loop {
         let accepted = tokio::select! {
             biased;
@@ -180,6 +179,7 @@ async fn pause_after(error: std::io::Error) {
 struct Host {
     router: Router,
     options: Options,
+    handshakes: Arc<Semaphore>,
     scope: Scope,
     stop: Stop,
 }
@@ -240,7 +240,7 @@ impl Host {
         tokio::select! {
             biased;
             () = closed(&stream) => return Ok(Accepted::Over),
-            () = self.options.pacer.admit_handshake() => {}
+            () = admit_handshake(&self.handshakes) => {}
         }
 
         let config = tls.borrow().clone();
@@ -258,7 +258,7 @@ impl Host {
         permit: &Arc<ConnectionPermit>,
         names: Vec<String>,
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
-        let Self { router, options, mut stop, scope } = self;
+        let Self { router, options, mut stop, scope, .. } = self;
         let names = names.into();
         let has_tls = options.tls.is_some();
         let link = Link {
@@ -288,6 +288,13 @@ impl Host {
         connection.as_mut().graceful_shutdown();
         tokio::time::timeout(wait, connection).await.unwrap_or(Ok(()))
     }
+}
+
+/// Waits until a TLS handshake may start. Tokio's run queue is FIFO, so Raft heartbeats and requests in
+/// progress would otherwise wait behind a whole burst of handshakes. An idle node adds no delay.
+async fn admit_handshake(handshakes: &Semaphore) {
+    let _permit = handshakes.acquire().await;
+    tokio::task::yield_now().await;
 }
 
 /// Completes if the client has closed the connection. Unread data keeps the socket readable, so

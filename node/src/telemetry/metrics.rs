@@ -138,7 +138,6 @@ declare_metrics! {
     Gauge SECONDS_LEFT = "nethical_certificate_seconds_left",
         "Seconds until this node's TLS certificates expire, by certificate";
     Gauge BANNED = "nethical_listener_banned_addresses", "Client addresses that are currently banned", zero();
-    Gauge "nethical_listener_throttled_tenants", "Tenants currently throttled for overloading the node";
     Counter THROTTLED_TOTAL = "nethical_listener_throttled_total",
         "Requests refused because the caller had used up its share of CPU time";
     Counter BAD_TOTAL = "nethical_listener_bad_requests_total",

@@ -2,7 +2,7 @@
 //! load), and let one tenant overload the cluster.
 
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::json;
 
@@ -59,32 +59,21 @@ async fn slow_no_decision_is_lost_when_one_of_three_distant_regions_fails() {
     assert_eq!(hour.status, Status::NotTested);
 }
 
-/// Repeats `step` until the log of node 1 contains `fragment`. Returns `false` if that does not happen
-/// within 30 seconds.
-fn is_logged(cluster: &Cluster, fragment: &str, step: impl Fn()) -> bool {
-    let end = Instant::now() + Duration::from_secs(30);
-    while !std::fs::read_to_string(cluster.dir(1).join("log")).expect("a log").contains(fragment) {
-        if Instant::now() > end {
-            return false;
-        }
-        step();
-        pause(Duration::from_millis(100));
-    }
-    true
-}
-
 #[tokio::test]
 #[ignore = "slow: floods a cluster"]
-async fn slow_an_overloading_tenant_is_throttled_only_while_another_tenant_sends_requests() {
-    let options = ["--region=eu-west-1", "--partitions=12", "--set=listener.overload_throttle_percent=5"];
+async fn slow_a_small_tenant_is_served_while_another_tenant_floods_the_cluster() {
+    let options = ["--region=eu-west-1", "--partitions=12"];
     let cluster = Cluster::start_nodes(3, &options).expect("a cluster");
     let mut load = nethical();
     load.args(["load", "--rps", "0", "--batch", "16", "--in-flight", "16", "--duration", "70", "--protocol", "http"]);
     let mut flood = load.args(["--endpoint", &cluster.http(1)]).stdout(Stdio::null()).spawn().expect("it runs");
     let action = json!({ "tenant": "shop", "agent_id": "a", "kind": "tool_call", "name": "find" }).to_string();
-    let ask = || assert_eq!(cluster.post(2, "/v1/decisions", action.as_bytes()).expect("an answer").0, 200);
-    let seen = (is_logged(&cluster, "throttling a caller", ask), is_logged(&cluster, "no longer throttled", || {}));
+    let mut statuses = Vec::new();
+    for _ in 0..50 {
+        pause(Duration::from_millis(200));
+        statuses.push(cluster.post(2, "/v1/decisions", action.as_bytes()).ok().map(|response| response.0));
+    }
     flood.kill().expect("killed");
     flood.wait().expect("ended");
-    assert_eq!(seen, (true, true));
+    assert_eq!(statuses, [Some(200); 50]);
 }

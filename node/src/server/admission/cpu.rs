@@ -2,7 +2,7 @@
 //! requests. A caller that has used up its share must wait before its next request is parsed.
 //!
 //! Each request gets a free allowance of CPU time for every action that it submits to the cluster.
-//! That work needs no limit here, because [`super::rates`] already limits the rate of actions. Time
+//! That work needs no limit here, because the leaders queue the actions fairly. Time
 //! beyond the allowance is charged to two *accounts*, one for the credential and one for its
 //! tenant.
 //!
@@ -15,10 +15,12 @@
 //! | wasted | 1 % | 5 % |
 //! | useful | 25 % | 125 % |
 //!
-//! The limits are enforced only while another tenant is using the cluster. A tenant has separate
-//! accounts for its agents and its human users, so that runaway agents cannot delay the operator
-//! who is trying to stop them. Unauthenticated clients are charged by address, and together they
-//! are treated as one tenant.
+//! The limits are enforced only while another tenant submits actions to this node, directly or
+//! through another node.
+//!
+//! A tenant has separate accounts for its agents and its human users, so that runaway agents cannot
+//! delay the operator who is trying to stop them. Unauthenticated clients are charged by address, and
+//! together they are treated as one tenant.
 //!
 //! These shares limit a caller's total CPU time, but not the duration of a single poll of a
 //! request's future. For example, parsing a large body blocks a Tokio worker thread for tens of
@@ -28,7 +30,7 @@
 //! the isolated polls of HTTP requests may use at most half of the cores, and further ones wait in a
 //! queue. The following polls are isolated:
 //!
-//! - For an agent that is throttled or close to its CPU limit, the poll that parses a large request.
+//! - For an agent that is close to its CPU limit, the poll that parses a large request.
 //!   Other polls are not, because a legitimate tenant can have tens of thousands per second. This also
 //!   leaves out decompression, and small requests that expand, such as AuthZEN batches.
 //! - For any other caller that is close to its CPU limit, every poll. Its expensive requests, such as
@@ -38,12 +40,13 @@ use std::future::poll_fn;
 use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
-use nethical_cluster::admission::floods::Floods;
+use nethical_cluster::route::active_tenants::ActiveTenants;
 use nethical_env::rate_limit::RateLimiter;
 use nethical_env::{Clock, block_in_place};
 use nethical_protocol::control::caller::{Caller, Permission, Role};
@@ -90,49 +93,60 @@ const ISOLATED_BYTES_MIN: usize = 32 * 1024;
 
 /// Tracks and limits the CPU time of all callers on a node.
 pub struct CpuLimiter {
-    accounts: RateLimiter<Arc<str>>,
+    accounts: RateLimiter<String>,
     /// Limits how many isolated requests are parsed concurrently.
     cores: Semaphore,
-    floods: Arc<Floods>,
+    /// The time from which no account has to wait. It lets most requests skip the lookup of their accounts.
+    delayed_until_ms: AtomicU64,
+    active: Arc<ActiveTenants>,
     clock: Arc<dyn Clock>,
 }
 
-/// The rate limiter keys under which a caller's CPU time is charged.
+/// The caller to which CPU time is charged.
 #[derive(Debug, Clone)]
 pub struct Account {
-    /// The name under which [`Floods`] tracks the caller's tenant.
-    pub holder: Arc<str>,
-    /// The rate limiter keys of the credential and of its tenant. This is `None` for callers that
-    /// are never throttled: callers with the root role, and anonymous callers of a development
-    /// cluster.
-    keys: Option<[Arc<str>; 2]>,
+    caller: Arc<Caller>,
+    address: IpAddr,
+    /// `false` for callers with the root role, and for anonymous callers of a development cluster.
+    is_limited: bool,
     /// Whether the caller may request decisions.
     is_agent: bool,
 }
 
 impl Account {
     /// Returns the account to charge for requests from `caller` at `address`.
-    pub fn of(caller: &Caller, address: IpAddr) -> Self {
-        let holder = holder_of(caller, Some(address));
-        let keys = match caller.role {
-            Role::Root => None,
-            _ if caller.is_anonymous() => None,
-            Role::Public => Some([client_of(address).to_string().into(), "strangers".into()]),
-            role => {
-                let class = if role.may(Permission::Decide) { "agents" } else { "people" };
-                Some([format!("key {}", caller.credential).into(), format!("{class} of {holder}").into()])
-            }
-        };
-        Self { holder, keys, is_agent: caller.role.may(Permission::Decide) }
+    pub fn of(caller: Arc<Caller>, address: IpAddr) -> Self {
+        let is_limited = caller.role != Role::Root && !caller.is_anonymous();
+        let is_agent = caller.role.may(Permission::Decide);
+        Self { caller, address, is_limited, is_agent }
+    }
+
+    /// Returns the rate limiter keys of the credential and of its tenant.
+    fn keys(&self) -> [String; 2] {
+        if self.caller.role == Role::Public {
+            return [client_of(self.address).to_string(), "strangers".to_owned()];
+        }
+        let class = if self.is_agent { "agents" } else { "people" };
+        [format!("key {}", self.caller.credential), format!("{class} of {}", holder_of(&self.caller, None))]
     }
 }
 
 impl CpuLimiter {
-    /// Creates a limiter. It uses `floods` to find out whether other tenants are using the cluster.
-    pub fn new(floods: Arc<Floods>, clock: Arc<dyn Clock>) -> Self {
+    /// Creates a limiter.
+    pub fn new(active: Arc<ActiveTenants>, clock: Arc<dyn Clock>) -> Self {
         let cores = Semaphore::new(std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).max(1)));
         let accounts = RateLimiter::new(TOLERANCE).with_delay_max(DELAY_MAX);
-        Self { accounts, cores, floods, clock }
+        Self { accounts, cores, delayed_until_ms: AtomicU64::new(0), active, clock }
+    }
+
+    /// Records that `tenant` is submitting actions, so that the limits apply to all other callers.
+    pub fn mark_active(&self, tenant: &str) {
+        self.active.mark(tenant, self.clock.now());
+    }
+
+    /// Returns `true` if the account has limits, and a tenant other than its own is active.
+    fn is_enforced(&self, account: &Account, now: Duration) -> bool {
+        account.is_limited && self.active.has_other_than(account.caller.tenant.as_deref(), now)
     }
 
     /// Waits until the account has CPU time available.
@@ -156,8 +170,10 @@ impl CpuLimiter {
     /// does not need to wait.
     pub fn delay(&self, account: &Account) -> Option<Duration> {
         let now = self.clock.now();
-        let delay = account.keys.iter().flatten().filter_map(|key| self.accounts.delay(key, now)).max();
-        delay.filter(|_| self.floods.has_neighbours(&account.holder, now))
+        if now.as_millis() as u64 >= self.delayed_until_ms.load(Ordering::Relaxed) || !self.is_enforced(account, now) {
+            return None;
+        }
+        account.keys().iter().filter_map(|key| self.accounts.delay(key, now)).max()
     }
 
     /// Runs the request `work`, and adds the CPU time of each poll to `used`.
@@ -176,7 +192,7 @@ impl CpuLimiter {
         let mut work = pin!(work);
         // This caller is never charged, so skip the measurement. Each read of the thread's CPU
         // clock would cost a system call.
-        if account.keys.is_none() {
+        if !account.is_limited {
             return work.await;
         }
         let mut measured = poll_fn(|context| {
@@ -207,10 +223,7 @@ impl CpuLimiter {
         is_ordered: bool,
         mut work: Pin<&mut impl Future<Output = T>>,
     ) -> T {
-        let is_isolated = account.is_agent
-            && account.keys.is_some()
-            && bytes >= ISOLATED_BYTES_MIN
-            && (self.floods.rate(&account.holder).is_some() || self.is_near_limit(account));
+        let is_isolated = account.is_agent && bytes >= ISOLATED_BYTES_MIN && self.is_near_limit(account);
         if is_isolated && let Poll::Ready(output) = self.poll_isolated(is_ordered, work.as_mut()).await {
             return output;
         }
@@ -225,18 +238,25 @@ impl CpuLimiter {
     /// Returns `true` if the account has used half of its [`TOLERANCE`], and another tenant is active.
     fn is_near_limit(&self, account: &Account) -> bool {
         let now = self.clock.now();
-        let is_short = |key: &Arc<str>| self.accounts.delay(key, now.saturating_sub(TOLERANCE / 2)).is_some();
-        account.keys.iter().flatten().any(is_short) && self.floods.has_neighbours(&account.holder, now)
+        let is_short = |key: &String| self.accounts.delay(key, now.saturating_sub(TOLERANCE / 2)).is_some();
+        self.is_enforced(account, now) && account.keys().iter().any(is_short)
     }
 
     /// Charges the CPU time `used` by a request, minus the free allowance for its actions. `weight`
     /// is the total weight of those actions, where a small action weighs 1.
     pub fn charge(&self, account: &Account, used: Duration, weight: u32, is_waste: bool) {
         let excess = used.saturating_sub(ALLOWANCE * weight);
-        let Some(keys) = account.keys.as_ref().filter(|_| !excess.is_zero()) else { return };
+        if !account.is_limited || excess.is_zero() {
+            return;
+        }
+
+        let now = self.clock.now();
         let excess = if is_waste { excess } else { excess / USEFUL_DISCOUNT };
-        for (key, cost) in keys.iter().zip(WASTE_COST) {
-            self.accounts.charge(key.clone(), excess * cost, self.clock.now());
+        for (key, cost) in account.keys().into_iter().zip(WASTE_COST) {
+            let delay = self.accounts.charge(key, excess * cost, now);
+            if !delay.is_zero() {
+                self.delayed_until_ms.fetch_max((now + delay).as_millis() as u64 + 1, Ordering::Relaxed);
+            }
         }
     }
 }
@@ -258,6 +278,7 @@ mod tests {
     use futures::FutureExt;
     use tokio::runtime::Handle;
 
+    use nethical_cluster::route::active_tenants::ACTIVE_FOR;
     use nethical_env::clock::RealClock;
 
     use super::*;
@@ -266,16 +287,14 @@ mod tests {
 
     fn account(credential: &str, role: Role, tenant: &str) -> Account {
         let caller = Caller { role, tenant: Some(tenant.to_owned()), ..Caller::root(credential) };
-        Account::of(&caller, IpAddr::from([10, 0, 0, 1]))
+        Account::of(Arc::new(caller), IpAddr::from([10, 0, 0, 1]))
     }
 
     fn limiter_beside(tenant: &str) -> CpuLimiter {
-        let limiter = CpuLimiter::new(Arc::default(), Arc::new(RealClock::new()));
-        let holder = crate::server::admission::fair_share::holder_for(tenant);
-        let now = limiter.clock.now();
-        limiter.floods.open(&holder, 1, now);
-        (0..5).for_each(|_| limiter.floods.stay(&holder, now));
-        limiter
+        let clock = Arc::new(RealClock::new());
+        let active = Arc::<ActiveTenants>::default();
+        active.mark(tenant, clock.now());
+        CpuLimiter::new(active, clock)
     }
 
     #[test]
@@ -360,6 +379,17 @@ mod tests {
             let mut used = Duration::ZERO;
             assert_eq!(limiter.measure(&account, &mut used, false, async {}).now_or_never().is_none(), is_isolated);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_limits_apply_until_the_other_tenant_becomes_inactive() {
+        let (limiter, account) = near_limit(Role::Agent);
+        limiter.mark_active("noisy");
+        limiter.mark_active("noisy");
+        assert!(limiter.delay(&account).is_some());
+
+        limiter.clock.sleep(ACTIVE_FOR).await;
+        assert_eq!(limiter.delay(&account), None);
     }
 
     #[test]

@@ -10,10 +10,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::FutureExt;
-use futures::future::{BoxFuture, join_all, ready};
+use futures::future::join_all;
 
-use nethical_cluster::admission::floods::weight;
 use nethical_protocol::action::{Action, Cost};
 use nethical_protocol::api::Answered;
 use nethical_protocol::control::caller::{Permission, forbidden};
@@ -25,9 +23,7 @@ use nethical_protocol::request::{Mode, user_in};
 use nethical_protocol::topology::Addresses;
 
 use super::{Authorized, claims};
-use crate::server::admission::fair_share::holder_for;
-use crate::server::admission::rates::Submission;
-use crate::server::admission::rates::failed;
+use crate::server::admission::rates::{Rates, weight};
 use crate::server::submit::{Answer, Item, Refusal, check, id, refuse};
 use crate::telemetry::metrics::Batch;
 use crate::telemetry::traces::Spans;
@@ -72,7 +68,7 @@ impl Authorized {
         for (position, (item, mode)) in items.into_iter().enumerate() {
             match item.and_then(|action| self.admissible(action)) {
                 Ok(action) => {
-                    self.weight.admissible.fetch_add(weight(&action) as u32, Ordering::Relaxed);
+                    self.weight.admissible.fetch_add(weight(&action), Ordering::Relaxed);
                     // Most batches have a single tenant and mode, so preallocate only the first
                     // sub-batch.
                     let size = if split.is_empty() { total - position } else { 0 };
@@ -184,9 +180,14 @@ impl Authorized {
     /// Submits a sub-batch to the cluster at its tenant's rate. Returns one answer per action, even
     /// if the cluster fails to respond.
     async fn pass(&self, tenant: &str, mode: Mode, own: &mut SubBatch, deadline: Duration) -> Vec<Answer> {
-        let call_service = |actions, left| self.call_service(mode, actions, left);
-        let submission = Submission { actions: std::mem::take(&mut own.actions), mode, deadline };
-        let passed = self.admission.rates.pass(holder_for(tenant), &self.caller.credential, submission, &call_service);
+        self.admission.cpu.mark_active(tenant);
+        let actions = std::mem::take(&mut own.actions);
+        let passed = async {
+            match &self.admission.rates {
+                Some(rates) => Box::pin(self.call_at_rate(rates, tenant, mode, actions, deadline)).await,
+                None => self.call_service(mode, actions, deadline).await,
+            }
+        };
         let detail = match tokio::time::timeout(deadline + DEADLINE_GRACE, passed).await {
             Ok(answers) if answers.len() == own.slots.len() => return answers,
             Ok(_) => "the cluster did not return a result for every action in the batch",
@@ -197,26 +198,48 @@ impl Authorized {
         own.slots.iter().map(|(_, request_id, _)| Answer::failed(mode, request_id.clone(), problem.clone())).collect()
     }
 
-    /// Submits the actions to the cluster, unless the credential was revoked while they were
-    /// queued.
-    fn call_service(&self, mode: Mode, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<Answer>> {
+    /// Submits the actions that the tenant's rate allows within half of the deadline, and rejects the rest.
+    async fn call_at_rate(
+        &self,
+        rates: &Rates,
+        tenant: &str,
+        mode: Mode,
+        mut actions: Vec<Action>,
+        deadline: Duration,
+    ) -> Vec<Answer> {
+        let until = self.admission.clock.now() + deadline;
+        let admitted = rates.admit(tenant, &self.caller.credential, &actions, deadline / 2).await;
+        // The credential may have been revoked during the wait.
+        if let Err(problem) = self.service.check_admitted(&self.caller) {
+            return failed(actions, mode, &problem);
+        }
+
+        let excess = actions.split_off(admitted);
+        let left = until.saturating_sub(self.admission.clock.now());
+        let mut answers = if actions.is_empty() { Vec::new() } else { self.call_service(mode, actions, left).await };
+        answers.extend(failed(excess, mode, &rates.exceeded()));
+        answers
+    }
+
+    async fn call_service(&self, mode: Mode, actions: Vec<Action>, deadline: Duration) -> Vec<Answer> {
         // Only actions that are submitted to the cluster earn the caller a free allowance of CPU
         // time. Actions that were refused earlier because of overload do not.
-        self.weight.passed.fetch_add(actions.iter().map(weight).sum::<u64>() as u32, Ordering::Relaxed);
-        match (self.service.check_admitted(&self.caller), mode) {
-            (Err(problem), _) => ready(failed(actions, mode, &problem)).boxed(),
-            (Ok(()), Mode::Enforce) => {
-                let spans = Spans::begin(&actions);
-                let decided = self.service.decide(actions, deadline).inspect(|answers| spans.end(answers));
-                decided.map(|answers| answers.into_iter().map(Answer::Decided).collect()).boxed()
-            }
-            (Ok(()), Mode::DryRun) => self
-                .service
-                .dry_run(actions, deadline)
-                .map(|answers| answers.into_iter().map(Answer::DryRun).collect())
-                .boxed(),
+        self.weight.passed.fetch_add(actions.iter().map(weight).sum::<u32>(), Ordering::Relaxed);
+        if mode == Mode::DryRun {
+            let answers = self.service.dry_run(actions, deadline).await;
+            return answers.into_iter().map(Answer::DryRun).collect();
         }
+
+        let spans = Spans::begin(&actions);
+        let answers = self.service.decide(actions, deadline).await;
+        spans.end(&answers);
+        answers.into_iter().map(Answer::Decided).collect()
     }
+}
+
+/// Returns one failed answer per action, each with the same error.
+fn failed(actions: Vec<Action>, mode: Mode, problem: &Problem) -> Vec<Answer> {
+    actions.into_iter().map(|action| Answer::failed(mode, action.request_id, problem.clone())).collect()
 }
 
 /// Moves `answers[i]` to index `positions[i]` in place, by following the cycles of the permutation.

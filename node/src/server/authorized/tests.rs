@@ -2,9 +2,6 @@
 
 use std::time::Duration;
 
-use nethical_cluster::admission::floods::{Floods, ROUND};
-use nethical_env::Clock;
-use nethical_env::clock::RealClock;
 use nethical_protocol::action::Cost;
 use nethical_protocol::api::{EntryQuery, GetPolicy, GetReceipt, ListEntries, PlaceHold, PolicyQuery, PutTenant};
 use nethical_protocol::control::{HoldScope, HoldSpec, TenantSpec};
@@ -14,7 +11,6 @@ use nethical_protocol::settings::privacy::{EPSILON_UNIT, EXPORT_SUBJECT};
 
 use super::*;
 use crate::server::admission::Settings;
-use crate::server::admission::fair_share::holder_for;
 use crate::server::scripted::{Scripted, action, decision};
 use crate::server::submit::{deadline, refuse};
 
@@ -255,46 +251,14 @@ async fn agents_cannot_use_the_names_reserved_for_exports() {
     assert_eq!(script.actions(), []);
 }
 
-/// Returns a caller of the tenant `airline`, and makes another tenant appear active for 10 seconds.
-fn beside_a_neighbour() -> (Authorized, Arc<Floods>, Arc<RealClock>) {
-    let floods = Arc::<Floods>::default();
-    let clock = Arc::new(RealClock::new());
-    let neighbour = holder_for("bank");
-    floods.open(&neighbour, 1, clock.now());
-    (0..5).for_each(|_| floods.stay(&neighbour, clock.now()));
-    let admission = Admission::new(Settings::default(), Arc::default(), floods.clone(), clock.clone());
-    (Scripted::deciding(vec![]).as_caller_under(&admission, "gateway.airline"), floods, clock)
-}
-
 #[tokio::test(start_paused = true)]
 async fn large_responses_use_up_cpu_time_however_cheap_they_are_to_make() {
-    let (api, ..) = beside_a_neighbour();
+    let api = Scripted::deciding(vec![]).as_caller("gateway.airline");
+    api.admission.cpu.mark_active("bank");
     (0..1_000).for_each(|_| api.charge_response(200_000));
     assert_eq!(code(api.throttle().await), None);
     (0..4_000).for_each(|_| api.charge_response(200_000));
     assert_eq!(code(api.throttle().await), Some(Code::Overloaded));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_tenant_stays_throttled_while_its_requests_wait_for_cpu_time() {
-    let (api, floods, clock) = beside_a_neighbour();
-    let holder = holder_for("airline");
-    let rounds = async |count: u32| {
-        for _ in 0..count {
-            let since = clock.now();
-            clock.sleep(ROUND).await;
-            floods.measure(since, clock.now(), true, Duration::ZERO);
-            floods.judge(&[floods.load_report(clock.now())], 5);
-        }
-    };
-    floods.open(&holder, 50, clock.now());
-    rounds(5).await;
-    floods.close(&holder, 50, clock.now());
-    api.charge_response(1 << 32);
-    let (waited, ()) = tokio::join!(api.throttle(), rounds(16));
-    assert!(waited.is_err() && floods.rate(&holder).is_some());
-    rounds(8).await;
-    assert_eq!(floods.rate(&holder), None);
 }
 
 #[tokio::test(start_paused = true)]

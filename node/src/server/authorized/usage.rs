@@ -16,7 +16,6 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::hook::{MODEL_CALLS_MAX, ModelCall, UsageStatus};
 
 use super::Authorized;
-use crate::server::admission::fair_share::holder_for;
 
 /// Maximum time by which the charges delay the decision in the same request.
 const DEADLINE: Duration = Duration::from_secs(2);
@@ -60,7 +59,12 @@ impl Authorized {
         let report = report_of(format, &call.model, &call.usage);
         let earlier = call.earlier.as_deref().map(|usage| report_of(format, &call.model, usage));
         let charge = async {
-            let _in_flight = self.admission.rates.wait(holder_for(&identity.tenant), &self.caller.credential).await;
+            if let Some(rates) = &self.admission.rates {
+                let actions = std::slice::from_ref(&action);
+                if rates.admit(&identity.tenant, &self.caller.credential, actions, DEADLINE / 2).await == 0 {
+                    return Err(rates.exceeded());
+                }
+            }
             self.weight.passed.fetch_add(1, Ordering::Relaxed);
             self.service.record_usage(action, report, earlier).await
         };

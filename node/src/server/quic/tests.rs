@@ -8,7 +8,6 @@ use quinn::{ClientConfig, Connection, Endpoint, RecvStream, SendStream};
 use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use tokio::sync::watch;
 
-use nethical_cluster::admission::floods::Floods;
 use nethical_env::clock::RealClock;
 use nethical_env::{Clock, Scope};
 use nethical_protocol::action::Action;
@@ -21,8 +20,8 @@ use nethical_protocol::message::*;
 
 use super::{bind, configured, serve};
 use crate::certs::Identity;
+use crate::server::admission::Admission;
 use crate::server::admission::cpu::Account;
-use crate::server::admission::{Admission, Settings};
 use crate::server::scripted::{Scripted, action, admission, decision, overloaded, secured};
 
 const ID: &str = "017f22e2-79b0-7cc3-98c4-dc0c0c07398f";
@@ -297,17 +296,18 @@ async fn unauthenticated_clients_at_the_same_address_cannot_block_authentication
 
 #[tokio::test]
 async fn unauthenticated_clients_that_waste_cpu_time_cannot_block_authentication() {
-    let floods = Arc::<Floods>::default();
     let clock = Arc::new(RealClock::new());
-    let settings = Settings { requires_credentials: true, ..Settings::default() };
-    let admission = Admission::new(settings, Arc::default(), floods.clone(), clock.clone());
-    admission.cpu.charge(&Account::of(&Caller::public(), [10, 0, 0, 1].into()), Duration::from_secs(60), 0, true);
-    let rig = rig_with(Scripted::deciding(vec![]), admission).await;
+    let admission = secured();
+    admission.cpu.charge(
+        &Account::of(Arc::new(Caller::public()), [10, 0, 0, 1].into()),
+        Duration::from_secs(60),
+        0,
+        true,
+    );
+    let rig = rig_with(Scripted::deciding(vec![]), admission.clone()).await;
     let neighbour = async {
-        let tenant = crate::server::admission::fair_share::holder_for("bank");
-        floods.open(&tenant, 1, clock.now());
         for _ in 0..200 {
-            floods.stay(&tenant, clock.now());
+            admission.cpu.mark_active("bank");
             clock.sleep(Duration::from_millis(50)).await;
         }
     };

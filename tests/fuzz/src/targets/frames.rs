@@ -99,8 +99,6 @@ fn raft_samples() -> Vec<Vec<u8>> {
 fn peer_message(bytes: &[u8]) -> bool {
     decode_as!(bytes:
         admission::bans::BansV1,
-        admission::fairness::LoadReportRequestV1,
-        admission::floods::LoadReportV1,
         agents::messages::AgentRequestV1,
         agents::messages::AgentsRequestV1,
         agents::messages::CheckHomesRequestV1,
