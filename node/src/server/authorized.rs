@@ -7,7 +7,7 @@
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use nethical_cluster::api::{ErasedOperation, ErasedResponse, Service};
@@ -24,6 +24,10 @@ use super::admission::cpu::{self, Account};
 mod claims;
 mod decide;
 mod usage;
+
+/// How long `overloaded` is delayed for a request that submitted no actions, so that a client that retries
+/// at once cannot spin. The delay is short, because the request's deadline may not have been read.
+const EARLY_REJECTION_DELAY: Duration = Duration::from_millis(100);
 
 /// The listener, route and client address through which a request arrived.
 #[derive(Debug, Clone, Copy)]
@@ -47,18 +51,20 @@ pub struct Authorized {
     admission: Arc<Admission>,
     origin: Origin,
     account: Account,
-    weight: Arc<Weights>,
+    state: Arc<RequestState>,
 }
 
-/// The total weights of a request's actions. A weight estimates the processing cost of an action,
-/// and is 1 for a small action.
+/// The state that the handles of one request share. A weight estimates the processing cost of an
+/// action, and is 1 for a small action.
 #[derive(Default)]
-struct Weights {
+struct RequestState {
     /// The weight of the actions that were valid and permitted.
-    admissible: AtomicU32,
+    admissible_weight: AtomicU32,
     /// The weight of the valid and permitted actions that reached the cluster. It excludes actions
     /// that were refused because of overload.
-    passed: AtomicU32,
+    passed_weight: AtomicU32,
+    /// The longest retry delay of the request's `overloaded` errors, or 0 if it has none.
+    retry_after_ms: AtomicU64,
 }
 
 /// A guard that charges a request's CPU time on drop, so that a client cannot avoid the charge by
@@ -71,8 +77,9 @@ struct CpuMeter<'a> {
 
 impl Drop for CpuMeter<'_> {
     fn drop(&mut self) {
-        let Authorized { admission, account, weight, caller, .. } = self.request;
-        let [admissible, passed] = [&weight.admissible, &weight.passed].map(|it| it.load(Ordering::Relaxed));
+        let Authorized { admission, account, state, caller, .. } = self.request;
+        let [admissible, passed] =
+            [&state.admissible_weight, &state.passed_weight].map(|it| it.load(Ordering::Relaxed));
         let is_padded = caller.role.may(Permission::Decide) && cpu::is_padded(self.used, admissible.max(passed));
         admission.cpu.charge(account, self.used, passed, self.is_refused || is_padded);
     }
@@ -84,12 +91,12 @@ impl Authorized {
         let service = service.clone();
         let admission = admission.clone();
         let account = Account::of(caller.clone(), origin.address);
-        Self { service, caller, admission, origin, account, weight: Arc::default() }
+        Self { service, caller, admission, origin, account, state: Arc::default() }
     }
 
     /// Returns a handle for a new request from the same caller.
     pub fn next_request(&self) -> Self {
-        Self { weight: Arc::default(), ..self.clone() }
+        Self { state: Arc::default(), ..self.clone() }
     }
 
     /// Waits until the caller has CPU time available.
@@ -119,8 +126,26 @@ impl Authorized {
         if let Err(problem) = &outcome {
             meter.is_refused = problem.code.class() == Class::Refused && problem.code != Code::DenialRepeated;
             self.trace(problem, request_id, "", "");
+            self.record_overload(problem);
+        }
+        if outcome.is_err()
+            && self.retry_after_ms().is_some()
+            && self.state.admissible_weight.load(Ordering::Relaxed) == 0
+        {
+            self.admission.clock.sleep(EARLY_REJECTION_DELAY).await;
         }
         outcome
+    }
+
+    /// Returns how long the client should wait, if the request or one of its actions failed with `overloaded`.
+    pub fn retry_after_ms(&self) -> Option<u64> {
+        Some(self.state.retry_after_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0)
+    }
+
+    fn record_overload(&self, problem: &Problem) {
+        if problem.code == Code::Overloaded {
+            self.state.retry_after_ms.fetch_max(problem.retry_after_ms.unwrap_or(0).max(1), Ordering::Relaxed);
+        }
     }
 
     /// Runs `work`, which parses a request of `bytes` bytes in its first poll. The large requests of a
@@ -137,7 +162,7 @@ impl Authorized {
     /// Charges the caller for the CPU time of sending a response of `bytes` bytes. This is a
     /// separate step because the response is sent after [`Authorized::run`] returns.
     pub fn charge_response(&self, bytes: u64) {
-        let weight = self.weight.passed.load(Ordering::Relaxed);
+        let weight = self.state.passed_weight.load(Ordering::Relaxed);
         self.admission.cpu.charge(&self.account, cpu::transfer_time(bytes), weight, false);
     }
 
@@ -251,7 +276,7 @@ impl Authorized {
             true => self.check_record(Permission::Assert, id).await?,
             false => drop(self.action_of(id).await?),
         }
-        self.weight.passed.fetch_add(1, Ordering::Relaxed);
+        self.state.passed_weight.fetch_add(1, Ordering::Relaxed);
         self.service.settle(id, outcome, self.caller.reservation_owner()).await
     }
 }

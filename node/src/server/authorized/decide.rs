@@ -31,6 +31,8 @@ use crate::telemetry::traces::Spans;
 /// How long the listener waits for the cluster after the deadline before it returns an error
 /// itself.
 const DEADLINE_GRACE: Duration = Duration::from_secs(1);
+/// Minimum response time of a request whose actions are all rejected with `overloaded`.
+const REJECTION_DELAY: Duration = Duration::from_millis(500);
 /// Maximum number of partition leaders whose addresses one response reports to the client.
 const LEADERS_MAX: usize = 32;
 
@@ -68,7 +70,7 @@ impl Authorized {
         for (position, (item, mode)) in items.into_iter().enumerate() {
             match item.and_then(|action| self.admissible(action)) {
                 Ok(action) => {
-                    self.weight.admissible.fetch_add(weight(&action), Ordering::Relaxed);
+                    self.state.admissible_weight.fetch_add(weight(&action), Ordering::Relaxed);
                     // Most batches have a single tenant and mode, so preallocate only the first
                     // sub-batch.
                     let size = if split.is_empty() { total - position } else { 0 };
@@ -101,6 +103,7 @@ impl Authorized {
                         // against any SLO.
                         count.failed += u64::from(!matches!(problem.code.class(), Class::Refused | Class::Redirect));
                         self.trace(problem, request_id, &count.tenant, &agent);
+                        self.record_overload(problem);
                     }
                 }
                 positions.push(position);
@@ -115,7 +118,13 @@ impl Authorized {
             }
         }
         permute(&mut answers, positions);
+        let delay = response_time_min(&answers, deadline).saturating_sub(batch.elapsed());
         batch.finish(answers.iter().map(Answer::verdict));
+
+        drop(permit);
+        if !delay.is_zero() {
+            self.admission.clock.sleep(delay).await;
+        }
         answers
     }
 
@@ -224,7 +233,7 @@ impl Authorized {
     async fn call_service(&self, mode: Mode, actions: Vec<Action>, deadline: Duration) -> Vec<Answer> {
         // Only actions that are submitted to the cluster earn the caller a free allowance of CPU
         // time. Actions that were refused earlier because of overload do not.
-        self.weight.passed.fetch_add(actions.iter().map(weight).sum::<u32>(), Ordering::Relaxed);
+        self.state.passed_weight.fetch_add(actions.iter().map(weight).sum::<u32>(), Ordering::Relaxed);
         if mode == Mode::DryRun {
             let answers = self.service.dry_run(actions, deadline).await;
             return answers.into_iter().map(Answer::DryRun).collect();
@@ -235,6 +244,13 @@ impl Authorized {
         spans.end(&answers);
         answers.into_iter().map(Answer::Decided).collect()
     }
+}
+
+/// Returns the minimum response time, which is proportional to the share of `overloaded` answers. Without
+/// it, a client that retries at once would keep the runtime busy with parsing and rejecting its actions.
+fn response_time_min(answers: &[Answer], deadline: Duration) -> Duration {
+    let rejected = answers.iter().filter(|answer| answer.verdict().1 == Err(Code::Overloaded)).count();
+    REJECTION_DELAY.min(deadline / 2) * rejected as u32 / answers.len().max(1) as u32
 }
 
 /// Returns one failed answer per action, each with the same error.

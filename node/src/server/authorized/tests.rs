@@ -266,6 +266,19 @@ async fn only_actions_that_reach_the_cluster_earn_cpu_time() {
     let (admission, script) = ten_actions_a_second();
     let api = script.as_caller_under(&admission, "gateway.airline");
     api.decide(vec![Ok(action("a")); 100], Duration::from_millis(700)).await;
-    assert_eq!((api.weight.passed.load(Ordering::Relaxed), script.actions().len()), (4, 4));
-    assert_eq!(api.weight.admissible.load(Ordering::Relaxed), 100, "shed actions are not padding");
+    assert_eq!((api.state.passed_weight.load(Ordering::Relaxed), script.actions().len()), (4, 4));
+    assert_eq!(api.state.admissible_weight.load(Ordering::Relaxed), 100, "shed actions are not padding");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rejection_is_delayed_within_its_deadline_and_a_decision_is_not() {
+    let overloaded = Err(Problem::new(Code::Overloaded, "full"));
+    for (result, deadline_ms, expected_ms) in
+        [(overloaded.clone(), 5_000, 302..502), (overloaded, 600, 1..302), (Ok(decision("a")), 5_000, 0..1)]
+    {
+        let api = Scripted::deciding(vec![result]).as_caller("gateway.airline");
+        api.decide(vec![Ok(action("a"))], deadline(Some(deadline_ms))).await;
+        let elapsed_ms = api.admission.clock.now().as_millis();
+        assert!(expected_ms.contains(&elapsed_ms), "{elapsed_ms} ms");
+    }
 }

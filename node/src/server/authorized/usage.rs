@@ -65,7 +65,7 @@ impl Authorized {
                     return Err(rates.exceeded());
                 }
             }
-            self.weight.passed.fetch_add(1, Ordering::Relaxed);
+            self.state.passed_weight.fetch_add(1, Ordering::Relaxed);
             self.service.record_usage(action, report, earlier).await
         };
         let Ok(result) = tokio::time::timeout(DEADLINE, charge).await else { return UsageStatus::Retry };

@@ -42,7 +42,7 @@ endpoints! {
         |description| {
             description.header("Prefer", PREFER_STRICT).body::<BatchRequest>();
             description.json::<answer::Batch<'static>>(200, "One result per action.");
-            description.response_headers(200, &["Nethical-Leader"]);
+            description.response_headers(200, &["Nethical-Leader", "Retry-After"]);
         };
 
     /// Report the actual cost of an action to settle its reservation, or report the content that

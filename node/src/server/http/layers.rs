@@ -20,7 +20,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::header::{
-    ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, HeaderName, HeaderValue,
+    ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, HeaderName, HeaderValue, RETRY_AFTER,
     STRICT_TRANSPORT_SECURITY, VARY,
 };
 use axum::response::{IntoResponse, Response};
@@ -39,7 +39,7 @@ use nethical_protocol::control::caller::{Caller, Permission, Role, forbidden};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::{BODY_BYTES_MAX, OBSERVATION_BYTES_MAX, POLICY_BYTES_MAX};
 
-use super::call::{Admitted, Call, Handled, Reply, Routed, correlation_id};
+use super::call::{Admitted, Call, Handled, Reply, Routed, correlation_id, retry_after_s};
 use super::state::HttpServer;
 use super::{adapters, authentication, health, problem};
 use crate::server::admission::fair_share::{Permit, holder_of};
@@ -145,6 +145,10 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
         && let Ok(value) = correlation.parse()
     {
         headers.insert("x-request-id", value);
+    }
+    // Batches, hooks and gRPC report `overloaded` in a response with status 200.
+    if let Some(wait_ms) = api.retry_after_ms() {
+        headers.entry(RETRY_AFTER).or_insert(HeaderValue::from(retry_after_s(wait_ms)));
     }
     for (name, value) in &SECURITY_HEADERS {
         headers.entry(name).or_insert_with(|| value.clone());

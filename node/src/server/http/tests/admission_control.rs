@@ -180,3 +180,10 @@ async fn a_blocked_address_gets_403_except_for_probes_and_the_admin_token() {
     let later = tail.call(nethical_protocol::api::GetCaller {}).await;
     assert!(later.is_err_and(|problem| problem.detail.contains("blocked")), "a request that was admitted before");
 }
+
+#[tokio::test]
+async fn a_batch_with_a_rejected_action_has_retry_after() {
+    let rig = rig(Scripted::deciding(vec![Ok(decision("")), Err(crate::server::scripted::overloaded())])).await;
+    let response = rig.post("/v1/decisions:batch", &json!([line(None), line(None)])).await;
+    assert!(response.status == 200 && response.header("retry-after").is_some(), "{response:?}");
+}
