@@ -98,13 +98,13 @@ impl ConnectionTable {
     ///
     /// Returns `None` if the table is full and no connection can be evicted. The new connection may
     /// evict a busy one only if the busy one belongs to another client with more than half of the
-    /// permits.
+    /// permits, or to an authenticated client with more than an eighth.
     pub fn take(self: &Arc<Self>, address: IpAddr) -> Option<Arc<ConnectionPermit>> {
         let newcomer = Holder::Address(client_of(address));
         let mut table = self.table.lock();
         if table.connections.len() >= self.permits_max {
             let victim = table
-                .longest_idle(self.permits_max / 8)
+                .victim(self.permits_max / 8)
                 .or_else(|| table.largest_buffer_user(&newcomer, self.permits_max / 2))?;
             self.evict(&mut table, victim);
         }
@@ -212,16 +212,28 @@ impl Table {
     /// Finds the client with the most permits, and returns its connection that has been idle the
     /// longest.
     ///
+    /// A client without idle connections is skipped, unless it is authenticated and has more than `spared`
+    /// permits. It then loses its oldest connection. Otherwise, a tenant whose requests all wait in a
+    /// queue would displace the idle connections of every other tenant.
+    ///
     /// If unauthenticated clients together have more than `spared` permits, they are chosen before
     /// authenticated clients. Below that threshold they are treated like other clients, because
     /// even a legitimate connection is unauthenticated until it presents a credential.
-    fn longest_idle(&self, spared: usize) -> Option<u64> {
+    fn victim(&self, spared: usize) -> Option<u64> {
         let is_stranger = |holder: &Holder| matches!(holder, Holder::Address(_));
         let strangers = self.holders.iter().filter(|(holder, _)| is_stranger(holder));
         let are_many = strangers.map(|(_, held)| held.permits).sum::<usize>() > spared;
-        let resting = self.holders.iter().filter(|(_, held)| !held.resting.is_empty());
-        let (_, held) = resting.max_by_key(|(holder, held)| (are_many && is_stranger(holder), held.permits))?;
-        held.resting.values().next().copied()
+        let candidates = self
+            .holders
+            .iter()
+            .filter(|(holder, held)| !held.resting.is_empty() || (!is_stranger(holder) && held.permits > spared));
+        let (largest, held) =
+            candidates.max_by_key(|(holder, held)| (are_many && is_stranger(holder), held.permits))?;
+        held.resting.values().next().copied().or_else(|| self.oldest_of(largest))
+    }
+
+    fn oldest_of(&self, holder: &Holder) -> Option<u64> {
+        self.connections.iter().find(|(_, connection)| connection.holder == *holder).map(|(id, _)| *id)
     }
 
     /// Applies `change` to the count of buffered bytes of a connection, of its client and of the
@@ -271,7 +283,7 @@ impl Table {
     fn largest_buffer_user(&self, newcomer: &Holder, permits: usize) -> Option<u64> {
         let mut others = self.holders.iter().filter(|(holder, held)| *holder != newcomer && held.permits > permits);
         let (greedy, _) = others.next()?;
-        self.connections.iter().find(|(_, connection)| connection.holder == *greedy).map(|(id, _)| *id)
+        self.oldest_of(greedy)
     }
 }
 
@@ -418,6 +430,20 @@ mod tests {
         let _more = newcomer.work();
         assert!(is_taken(&greedy[0]) && !is_taken(&modest));
         assert!(take(&permits, "10.0.0.3").is_none(), "no client has more than half any more");
+    }
+
+    #[test]
+    fn a_tenant_whose_requests_all_wait_cannot_displace_an_idle_connection_of_another() {
+        let permits = ConnectionTable::new("test", 16);
+        let modest = take(&permits, MODEST).expect("free");
+        modest.belongs_to(&Caller::root("modest"));
+        let connect = |_| {
+            let permit = take(&permits, GREEDY).expect("a permit");
+            permit.belongs_to(&Caller::root("greedy"));
+            permit.work()
+        };
+        let waiting: Vec<_> = (0..32).map(connect).collect();
+        assert!(!is_taken(&modest) && is_taken(&waiting[0].permit));
     }
 
     #[test]

@@ -33,6 +33,8 @@ pub(super) const BYTES_IN_FLIGHT_MIN: usize = FRAME_BYTES_MAX;
 /// client starts out unauthenticated, and all unauthenticated clients share one budget. Without the
 /// exemption, they could exhaust that budget and prevent a legitimate client from authenticating.
 const IDENTIFY_BYTES_MAX: usize = 17 * 1024;
+/// The minimum charge for a frame. Even a tiny frame needs several kilobytes while its action is queued.
+const CHARGED_BYTES_MIN: usize = 8 * 1024;
 /// Timeout for receiving a frame's body after its header. A stalled client occupies memory that
 /// other clients need.
 const BODY_WAIT: Duration = Duration::from_secs(10);
@@ -78,7 +80,8 @@ async fn read(receive: &mut RecvStream, user: &Mutex<User>) -> Result<Option<Fra
     // share of CPU time between them, and their usage must not delay authentication.
     let is_exempt = shows_credential && api.caller.role == Role::Public;
     while !is_exempt && api.throttle().await.is_err() {}
-    let bytes = if shows_credential { None } else { Some(budget.wait(&holder, header.length).await) };
+    let bytes =
+        if shows_credential { None } else { Some(budget.wait(&holder, header.length.max(CHARGED_BYTES_MIN)).await) };
     let mut body = vec![0; header.length];
     match tokio::time::timeout(BODY_WAIT, receive.read_exact(&mut body)).await {
         Ok(Ok(())) => {}
