@@ -294,6 +294,8 @@ pub enum AdminOpKind {
         /// Whether to use the bundle that blocks data access.
         strict: bool,
     },
+    /// Flood the partition of the single-partition tenant, and check that the other tenant is served.
+    Flood,
     /// Simulate a prompt injection: an agent of the multi-partition tenant observes an email
     /// address and then tries to send email to it.
     Hijack {
@@ -573,6 +575,7 @@ impl WorkSpec {
                 | AdminOpKind::TenantPolicy { .. }
                 | AdminOpKind::Stop { .. }
                 | AdminOpKind::Key { .. }
+                | AdminOpKind::Flood
                 | AdminOpKind::Join
                 | AdminOpKind::Finalize
                 | AdminOpKind::RotateMasterKey

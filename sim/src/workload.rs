@@ -35,6 +35,7 @@ pub mod approvals;
 pub mod availability;
 pub mod callers;
 mod erasures;
+mod flood;
 mod homes;
 mod keys;
 mod members;

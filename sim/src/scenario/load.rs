@@ -2,6 +2,7 @@
 
 use super::draft::{PlanBuilder, buggify, quarantine, wait};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
+use crate::plan::AdminOpKind;
 use crate::plan::fault::Fault;
 
 /// The workload scenarios.
@@ -21,6 +22,27 @@ pub const SCENARIOS: &[Scenario] = &[
                 })
                 .work(|work| work.pause_ms = (200, 600))
                 .each(3, 9_000, 5_000, 700, |turn| Fault::Kill { node: turn + 1 })
+                .done()
+        },
+    },
+    Scenario {
+        name: "flood-beside-small-tenant",
+        what: "One tenant floods a partition with slow disks, and another tenant's actions must not fail.",
+        expected: Expected::Good,
+        seen: &["a flood's excess actions were rejected"],
+        bounds: USUAL,
+        build: |seed| {
+            PlanBuilder::three(seed)
+                .seconds(30)
+                .fleet(|fleet| fleet.partitions = 1)
+                .work(|work| {
+                    work.clients = 3;
+                    work.purse = 100_000;
+                    work.suspicious_permille = 0;
+                    work.large_permille = 0;
+                })
+                .each(3, 9_000, 0, 5_000, |turn| Fault::SlowDisk { node: turn + 1, delay_ms: 100 })
+                .order(10_000, AdminOpKind::Flood)
                 .done()
         },
     },

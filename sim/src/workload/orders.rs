@@ -52,6 +52,7 @@ impl Workload {
             }
             AdminOpKind::Erase { agent } => return self.erase(agent_name(agent), &mut rng).await,
             AdminOpKind::Hijack { agent, for_ms } => return self.hijack(agent_name(agent), for_ms, &mut rng).await,
+            AdminOpKind::Flood => return Box::pin(self.flood(&mut rng)).await,
             AdminOpKind::Read { for_ms } => {
                 return self.read_repeatedly(for_ms, Bodies::MayBeUnavailable, &mut rng).await;
             }

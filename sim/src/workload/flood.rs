@@ -1,0 +1,84 @@
+//! Floods one partition with a tenant's actions. Checks that another tenant has no failure, and
+//! that rejected actions have no effect and can be retried.
+
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use rand_chacha::ChaCha12Rng;
+
+use nethical_env::Clock;
+use nethical_protocol::action::Action;
+use nethical_protocol::error::Code;
+use nethical_protocol::sometimes;
+
+use super::{DEADLINE, Workload, agent_name, is_served};
+use crate::plan::tenants::{SINGLE, SPREAD};
+
+/// Client number under which the flood and the other tenant's actions appear in traces.
+const CLIENT: u32 = 6_000;
+/// Number of flooding agents. Each sends one batch to every node.
+const AGENTS: u32 = 2;
+/// Number of actions per batch.
+const BATCH_ACTIONS: usize = 250;
+/// Number of rejected actions that are sent again.
+const RETRIED_ACTIONS: usize = 8;
+/// Pause between the other tenant's requests.
+const PAUSE: Duration = Duration::from_millis(100);
+
+impl Workload {
+    /// Sends all batches at once, and retries a few of the rejected actions afterwards.
+    pub(super) async fn flood(&self, rng: &mut ChaCha12Rng) {
+        let mut batches = Vec::new();
+        let mut calls = Vec::new();
+        for node in self.fleet.nodes() {
+            for agent in 0..AGENTS {
+                let agent = agent_name(agent);
+                let batch: Vec<Action> = (0..BATCH_ACTIONS).map(|_| self.action(SINGLE, &agent, rng)).collect();
+                calls.push(self.decide(CLIENT, node, batch.clone()));
+                batches.push(batch);
+            }
+        }
+        let (responses, ()) = join(join_all(calls), self.serve_neighbour(rng)).await;
+
+        let mut rejected = Vec::new();
+        let mut unknown = Vec::new();
+        for (batch, answers) in batches.into_iter().zip(responses) {
+            for (action, answer) in batch.into_iter().zip(answers.unwrap_or_default()) {
+                let Err(problem) = &answer.result else { continue };
+                let id = &answer.request_id;
+                if problem.code == Code::Overloaded && problem.retry_after_ms.is_some() {
+                    // The `phantom` check reports the action if it was recorded, and thus charged.
+                    self.history.refused(id, problem.code);
+                    rejected.push(action);
+                } else if problem.code == Code::OutcomeUnknown {
+                    unknown.push(action);
+                } else if !is_served(&answer) {
+                    self.history.contradicted(format!("request {id} of a flood failed unexpectedly: {problem}"));
+                }
+            }
+        }
+        sometimes!(!rejected.is_empty(), "a flood's excess actions were rejected");
+
+        rejected.truncate(RETRIED_ACTIONS);
+        self.settle(CLIENT, [rejected, unknown].concat(), rng).await;
+    }
+
+    /// Sends actions for all agents of the other tenant until the flood's deadline, without retries.
+    async fn serve_neighbour(&self, rng: &mut ChaCha12Rng) {
+        let until = self.now() + DEADLINE;
+        while self.now() < until {
+            self.fleet.clock().sleep(PAUSE).await;
+            let node = self.any_node(rng);
+            let actions: Vec<Action> =
+                (0..self.work.spread_agents).map(|agent| self.action(SPREAD, &agent_name(agent), rng)).collect();
+            for answer in self.decide(CLIENT, node, actions).await.unwrap_or_default() {
+                if let Err(problem) = &answer.result
+                    && !is_served(&answer)
+                {
+                    let id = &answer.request_id;
+                    self.history.contradicted(format!("request {id} failed during another tenant's flood: {problem}"));
+                }
+            }
+        }
+    }
+}
