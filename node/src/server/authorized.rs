@@ -6,8 +6,8 @@
 
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use nethical_cluster::api::{ErasedOperation, ErasedResponse, Service};
@@ -20,6 +20,7 @@ use nethical_protocol::ids::DecisionId;
 
 use super::admission::Admission;
 use super::admission::cpu::{self, Account};
+use super::submit::id;
 
 mod claims;
 mod decide;
@@ -65,6 +66,7 @@ struct RequestState {
     passed_weight: AtomicU32,
     /// The longest retry delay of the request's `overloaded` errors, or 0 if it has none.
     retry_after_ms: AtomicU64,
+    correlation: OnceLock<String>,
 }
 
 /// A guard that charges a request's CPU time on drop, so that a client cannot avoid the charge by
@@ -118,14 +120,25 @@ impl Authorized {
         if self.admission.is_exempt_from_blocks(&self.caller) { Ok(()) } else { self.service.check_address(address) }
     }
 
+    /// Sets the id that the client has chosen for this request.
+    pub fn set_correlation(&self, id: &str) {
+        self.state.correlation.get_or_init(|| id.to_owned());
+    }
+
+    /// Returns the client's id for this request, or else a UUIDv7. The UUID is generated on first use,
+    /// because that takes a system call and a decision has an id of its own.
+    pub fn correlation(&self) -> &str {
+        self.state.correlation.get_or_init(id::mint)
+    }
+
     /// Runs a request and charges its CPU time to the caller. If the request is refused, the
-    /// refusal is recorded under `request_id`.
-    pub async fn run<T>(&self, request_id: &str, work: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
+    /// refusal is recorded.
+    pub async fn run<T>(&self, work: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
         let mut meter = CpuMeter { request: self, used: Duration::ZERO, is_refused: false };
         let outcome = self.admission.cpu.measure(&self.account, &mut meter.used, self.is_ordered(), work).await;
         if let Err(problem) = &outcome {
             meter.is_refused = problem.code.class() == Class::Refused && problem.code != Code::DenialRepeated;
-            self.trace(problem, request_id, "", "");
+            self.trace(problem, self.correlation(), "", "");
             self.record_overload(problem);
         }
         if outcome.is_err()

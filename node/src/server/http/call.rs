@@ -13,7 +13,6 @@ use futures::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use nethical_client::request::id;
 use nethical_client::request::json::check_depth;
 use nethical_protocol::api::{BodyKind, Route, decode_body, decode_parameter, decode_query};
 use nethical_protocol::control::caller::Caller;
@@ -76,8 +75,6 @@ pub struct Admitted {
     pub routed: Arc<Routed>,
     /// A handle that calls the service on behalf of the caller.
     pub api: Authorized,
-    /// The client's `X-Request-ID`, or a generated id.
-    pub correlation: String,
 }
 
 /// A request that has passed admission control, together with its body.
@@ -88,8 +85,6 @@ pub struct Call {
     pub api: Authorized,
     /// The authenticated caller.
     pub caller: Arc<Caller>,
-    /// The client's `X-Request-ID`, or a generated id. Every response echoes it.
-    pub correlation: String,
     /// The request's headers.
     pub headers: HeaderMap,
     /// The request URI.
@@ -190,7 +185,7 @@ impl Call {
     /// Returns `malformed-request`, `unsupported-media-type` or `too-large`.
     pub async fn new(admitted: Admitted, mut parts: Parts, body: Vec<u8>) -> Result<Self, Problem> {
         let refuse = |detail| Problem::new(Code::MalformedRequest, detail);
-        let Admitted { routed, api, correlation } = admitted;
+        let Admitted { routed, api } = admitted;
         let link: Link = parts.extensions.remove().expect("the listener attaches the connection");
         let route = routed.route;
         if let Some(query) = parts.uri.query().filter(|query| !query.is_empty() && !route.path.is_empty()) {
@@ -220,7 +215,7 @@ impl Call {
         let caller = api.caller.clone();
         let headers = parts.headers;
         let uri = parts.uri;
-        Ok(Self { server, api, caller, correlation, headers, uri, params, body, message, socket, link, routed })
+        Ok(Self { server, api, caller, headers, uri, params, body, message, socket, link, routed })
     }
 
     /// Returns the caller's tenant, which is the default for requests that do not specify a tenant.
@@ -295,12 +290,8 @@ fn check_json_type(headers: &HeaderMap, route: &Route) -> Result<(), Problem> {
     Err(Problem::new(code, format!("unsupported Content-Type {essence:?}; send application/json")))
 }
 
-/// Returns the client's `X-Request-ID` if it is short enough and printable, and otherwise a new
-/// UUIDv7.
-pub fn correlation_id(headers: &HeaderMap) -> String {
+/// Returns the client's `X-Request-ID` if it is short enough and printable.
+pub fn correlation_id(headers: &HeaderMap) -> Option<&str> {
     let given = headers.get("x-request-id").and_then(|value| value.to_str().ok()).map(str::trim);
-    match given.filter(|id| !id.is_empty() && id.len() <= REQUEST_ID_BYTES_MAX) {
-        Some(id) => id.to_owned(),
-        None => id::mint(),
-    }
+    given.filter(|id| !id.is_empty() && id.len() <= REQUEST_ID_BYTES_MAX)
 }

@@ -234,5 +234,9 @@ pub async fn submit_one(call: &Call, decoded: Decoded) -> ItemAnswer {
 /// Returns the value for the `X-Request-ID` response header: the client's value if it sent one, and
 /// otherwise the request id of the action.
 pub fn request_id_header(call: &Call, decoded: &Decoded) -> String {
-    if call.headers.contains_key("x-request-id") { call.correlation.clone() } else { decoded.request_id.clone() }
+    if call.headers.contains_key("x-request-id") {
+        call.api.correlation().to_owned()
+    } else {
+        decoded.request_id.clone()
+    }
 }

@@ -49,14 +49,13 @@ async fn feed(call: Call) -> Handled {
         let text = frames.next().await?;
         return Ok(Reply::text("application/json", bytes::Bytes::from(text)));
     };
-    let reader = Reader { api: call.api, correlation: call.correlation, frames };
+    let reader = Reader { api: call.api, frames };
     let link = call.link;
     Ok(Reply::live(socket::upgrade_in(&link.scope.clone(), upgrade, |open| reader.serve(open, link))))
 }
 
 struct Reader {
     api: Authorized,
-    correlation: String,
     frames: Subscription,
 }
 
@@ -83,7 +82,7 @@ impl Reader {
             };
             match frame {
                 Some(Ok(text)) if !send(&mut socket, Message::Text(text.clone())).await => return,
-                Some(Err(problem)) => break Document::new(&problem, &self.correlation),
+                Some(Err(problem)) => break Document::new(&problem, self.api.correlation()),
                 _ => {}
             }
         };

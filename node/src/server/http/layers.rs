@@ -86,7 +86,6 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
     let link = request.extensions.get::<Link>().cloned().expect("the listener attaches the connection");
     let address = link.client_address();
     let shows_credential = request.headers.contains_key(AUTHORIZATION);
-    let correlation = correlation_id(&request.headers);
     let is_probe = health::is_probe(route);
     // A reverse proxy may copy a denial to its own client, where HSTS would apply to another site.
     let sends_hsts = link.has_tls && !authentication::is_proxied(&request.headers);
@@ -115,9 +114,12 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
     link.permit.belongs_to(&caller);
     let origin = Origin { listener: "http", route: (route.method, route.path), address };
     let api = Authorized::new(&server.service, &server.admission, caller, origin);
+    if let Some(id) = correlation_id(&request.headers) {
+        api.set_correlation(id);
+    }
     let permitted =
         identified.and_then(|caller| authentication::check_permission(server, &request, &caller, route.permission));
-    let admitted = Admitted { routed: routed.clone(), api: api.clone(), correlation: correlation.clone() };
+    let admitted = Admitted { routed: routed.clone(), api: api.clone() };
     let span =
         if route.permission == Some(Permission::Decide) { traces::request(&request.headers) } else { Span::none() };
     let work = async {
@@ -132,17 +134,17 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
         let request = Request::from_parts(request, body);
         if has_coding { with_gzip(admitted, request).await } else { read(admitted, request).await.map(uncompressed) }
     };
-    let outcome = api.run(&correlation, work).instrument(span).await;
+    let outcome = api.run(work).instrument(span).await;
     server.admission.bans.record_outcome(address, is_known, outcome.as_ref().map(drop).map_err(|problem| problem.code));
     let mut response = outcome.unwrap_or_else(|refusal| {
         metrics::count_problem(refusal.code);
-        let reply = adapters::refusal(route, &refusal, &correlation);
-        reply.unwrap_or_else(|| problem::reply(&refusal, &correlation)).into_response()
+        let reply = adapters::refusal(route, &refusal, api.correlation());
+        reply.unwrap_or_else(|| problem::reply(&refusal, api.correlation())).into_response()
     });
     api.charge_response(axum::body::HttpBody::size_hint(response.body()).lower());
     let headers = response.headers_mut();
     if !headers.contains_key("x-request-id")
-        && let Ok(value) = correlation.parse()
+        && let Ok(value) = api.correlation().parse()
     {
         headers.insert("x-request-id", value);
     }

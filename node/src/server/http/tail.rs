@@ -51,10 +51,10 @@ pub async fn tail(call: Call) -> Handled {
     let permit = call.server.tails.take(&holder_of(&call.caller, None), 1).ok_or_else(full)?;
     let socket = call.socket.transpose()?;
     let permits = (permit, call.link.permit.work());
+    let correlation = call.api.correlation().to_owned();
     let scope = call.link.scope.clone();
     let stop = call.link.stop.clone();
-    let follow =
-        TailFollower::begin(call.api, query, call.correlation, Intervals::default(), scope, stop, permits).await?;
+    let follow = TailFollower::begin(call.api, query, correlation, Intervals::default(), scope, stop, permits).await?;
     Ok(match socket {
         Some(upgrade) => {
             let stop = call.link.stop.clone();

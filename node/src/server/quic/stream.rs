@@ -181,7 +181,9 @@ async fn answer(api: Authorized, frame: Frame, early: Option<Result<Vec<u8>, Pro
         }
     };
     let span = if frame.kind == KIND_DECIDE { traces::request(&Default::default()) } else { Span::none() };
-    let outcome = api.run("", api.parse(frame.body.len(), pin!(work))).instrument(span).await;
+    // A frame has no request id.
+    api.set_correlation("");
+    let outcome = api.run(api.parse(frame.body.len(), pin!(work))).instrument(span).await;
     let bytes = match outcome {
         Ok((kind, body)) => encoded(kind, frame.number, &body),
         Err(problem) => problem_frame(frame.number, &problem),

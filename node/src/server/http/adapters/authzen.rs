@@ -215,5 +215,5 @@ fn shares_names(call: &Call) -> bool {
 /// the exact value.
 fn echo(call: &Call) -> &str {
     let given = call.headers.get("x-request-id").and_then(|value| value.to_str().ok());
-    given.filter(|id| !id.is_empty()).unwrap_or(&call.correlation)
+    given.filter(|id| !id.is_empty()).unwrap_or_else(|| call.api.correlation())
 }
