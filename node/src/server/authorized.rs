@@ -131,11 +131,19 @@ impl Authorized {
         self.state.correlation.get_or_init(id::mint)
     }
 
-    /// Runs a request and charges its CPU time to the caller. If the request is refused, the
-    /// refusal is recorded.
-    pub async fn run<T>(&self, work: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
-        let mut meter = CpuMeter { request: self, used: Duration::ZERO, is_refused: false };
-        let outcome = self.admission.cpu.measure(&self.account, &mut meter.used, self.is_ordered(), work).await;
+    /// Runs a request and charges its CPU time to the caller. The time is measured unless an `estimate`
+    /// is given. If the request is refused, the refusal is recorded.
+    pub async fn run<T>(
+        &self,
+        estimate: Option<Duration>,
+        work: impl Future<Output = Result<T, Problem>>,
+    ) -> Result<T, Problem> {
+        let mut meter = CpuMeter { request: self, used: estimate.unwrap_or_default(), is_refused: false };
+        let outcome = if estimate.is_some() {
+            work.await
+        } else {
+            self.admission.cpu.measure(&self.account, &mut meter.used, self.is_ordered(), work).await
+        };
         if let Err(problem) = &outcome {
             meter.is_refused = problem.code.class() == Class::Refused && problem.code != Code::DenialRepeated;
             self.trace(problem, self.correlation(), "", "");

@@ -90,6 +90,13 @@ const TRANSFER_BYTE_NS: u64 = 4;
 /// not run yet, so isolating short polls on a busy node would create hundreds of threads, each with
 /// its own allocator heap.
 const ISOLATED_BYTES_MIN: usize = 32 * 1024;
+/// The size of the largest *small request*, whose CPU time is estimated from its size. Measuring it would
+/// take two system calls per poll. The estimate is below [`ALLOWANCE`], so a valid action is never charged.
+const SMALL_REQUEST_BYTES_MAX: usize = 8 * 1024;
+/// Estimated CPU time for a small request, in addition to the time per byte.
+const SMALL_REQUEST: Duration = Duration::from_micros(50);
+/// CPU time per byte for parsing the costliest JSON, in nanoseconds.
+const PARSE_BYTE_NS: u64 = 32;
 
 /// Tracks and limits the CPU time of all callers on a node.
 pub struct CpuLimiter {
@@ -266,6 +273,12 @@ impl CpuLimiter {
 /// batch items.
 pub fn is_padded(used: Duration, weight: u32) -> bool {
     used.saturating_sub(ALLOWANCE * weight) > ALLOWANCE
+}
+
+/// Estimates the CPU time of an uncompressed decision request of `bytes` bytes. Returns `None` if the
+/// request is so large that it must be measured.
+pub fn estimate(bytes: usize) -> Option<Duration> {
+    (bytes <= SMALL_REQUEST_BYTES_MAX).then(|| SMALL_REQUEST + Duration::from_nanos(bytes as u64 * PARSE_BYTE_NS))
 }
 
 /// Estimates the CPU time needed to receive a request and send a response of `bytes` bytes.

@@ -282,3 +282,22 @@ async fn a_rejection_is_delayed_within_its_deadline_and_a_decision_is_not() {
         assert!(expected_ms.contains(&elapsed_ms), "{elapsed_ms} ms");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn small_requests_are_charged_only_if_they_are_refused() {
+    let caller = Scripted::deciding(vec![Ok(decision("a")); 1_000]).as_caller("gateway.airline");
+    caller.admission.cpu.mark_active("bank");
+    for is_refused in [false, true] {
+        for _ in 0..1_000 {
+            let api = caller.next_request();
+            let work = async {
+                if is_refused {
+                    return Err(Problem::new(Code::MalformedRequest, "no"));
+                }
+                Ok(api.decide(vec![Ok(action("a"))], deadline(None)).await)
+            };
+            assert_eq!(api.run(cpu::estimate(8_000), Box::pin(work)).await.is_err(), is_refused);
+        }
+        assert_eq!(caller.admission.cpu.delay(&caller.account).is_some(), is_refused);
+    }
+}

@@ -16,13 +16,15 @@
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::header::{
     ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, HeaderName, HeaderValue, RETRY_AFTER,
     STRICT_TRANSPORT_SECURITY, VARY,
 };
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
@@ -42,6 +44,7 @@ use nethical_protocol::limits::{BODY_BYTES_MAX, OBSERVATION_BYTES_MAX, POLICY_BY
 use super::call::{Admitted, Call, Handled, Reply, Routed, correlation_id, retry_after_s};
 use super::state::HttpServer;
 use super::{adapters, authentication, health, problem};
+use crate::server::admission::cpu;
 use crate::server::admission::fair_share::{Permit, holder_of};
 use crate::server::authorized::{Authorized, Origin};
 use crate::server::listen::Link;
@@ -122,6 +125,7 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
     let admitted = Admitted { routed: routed.clone(), api: api.clone() };
     let span =
         if route.permission == Some(Permission::Decide) { traces::request(&request.headers) } else { Span::none() };
+    let estimate = estimate_cpu_time(route, &request, &body);
     let work = async {
         if !is_probe {
             api.throttle().await?;
@@ -129,19 +133,20 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
             server.admission.admit_address(address)?;
         }
         permitted.and_then(|()| check_residency(&admitted.api, route))?;
-        let has_coding =
-            request.headers.contains_key(CONTENT_ENCODING) || request.headers.contains_key(ACCEPT_ENCODING);
+        // The response to one small action is not worth compressing.
+        let has_coding = request.headers.contains_key(CONTENT_ENCODING)
+            || (estimate.is_none() && request.headers.contains_key(ACCEPT_ENCODING));
         let request = Request::from_parts(request, body);
         if has_coding { with_gzip(admitted, request).await } else { read(admitted, request).await.map(uncompressed) }
     };
-    let outcome = api.run(work).instrument(span).await;
+    let outcome = api.run(estimate, pin!(work)).instrument(span).await;
     server.admission.bans.record_outcome(address, is_known, outcome.as_ref().map(drop).map_err(|problem| problem.code));
     let mut response = outcome.unwrap_or_else(|refusal| {
         metrics::count_problem(refusal.code);
         let reply = adapters::refusal(route, &refusal, api.correlation());
         reply.unwrap_or_else(|| problem::reply(&refusal, api.correlation())).into_response()
     });
-    api.charge_response(axum::body::HttpBody::size_hint(response.body()).lower());
+    api.charge_response(response.body().size_hint().lower());
     let headers = response.headers_mut();
     if !headers.contains_key("x-request-id")
         && let Ok(value) = api.correlation().parse()
@@ -159,6 +164,16 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
         headers.insert(STRICT_TRANSPORT_SECURITY, HeaderValue::from_static("max-age=31536000"));
     }
     response
+}
+
+/// Estimates the CPU time of a request for one small action. Returns `None` for other requests, whose
+/// size does not bound their cost.
+fn estimate_cpu_time(route: &Route, request: &Parts, body: &Body) -> Option<Duration> {
+    let is_plain = request.uri.query().is_none() && !request.headers.contains_key(CONTENT_ENCODING);
+    if !is_plain || !matches!(route.name, "Decide" | "Observe") {
+        return None;
+    }
+    cpu::estimate(usize::try_from(body.size_hint().exact()?).ok()?)
 }
 
 /// Redirects a request that submits actions, if data residency forbids this node to process the

@@ -29,6 +29,7 @@ use nethical_protocol::message::{
 
 use super::frames::{Frame, User, frames};
 use super::{Client, QuicServer, client_ip};
+use crate::server::admission::cpu;
 use crate::server::admission::fair_share::Permit;
 use crate::server::authorized::Authorized;
 use crate::server::submit;
@@ -183,7 +184,8 @@ async fn answer(api: Authorized, frame: Frame, early: Option<Result<Vec<u8>, Pro
     let span = if frame.kind == KIND_DECIDE { traces::request(&Default::default()) } else { Span::none() };
     // A frame has no request id.
     api.set_correlation("");
-    let outcome = api.run(api.parse(frame.body.len(), pin!(work))).instrument(span).await;
+    let estimate = cpu::estimate(frame.body.len()).filter(|_| frame.kind == KIND_DECIDE);
+    let outcome = api.run(estimate, api.parse(frame.body.len(), pin!(work))).instrument(span).await;
     let bytes = match outcome {
         Ok((kind, body)) => encoded(kind, frame.number, &body),
         Err(problem) => problem_frame(frame.number, &problem),
