@@ -88,7 +88,7 @@ mod tests {
     fn every_always_exported_metric_is_rendered() {
         start_metrics("test").expect("one recorder a process");
         start_metrics("test").expect("again changes nothing");
-        metrics::Batch::start("test").finish(std::iter::once((Mode::Enforce, Ok(Verdict::Allow))));
+        metrics::ListenerMetrics::new("test").start().finish(std::iter::once((Mode::Enforce, Ok(Verdict::Allow))));
         metrics::touch();
         process::watch_storage(std::env::temp_dir());
         ::metrics::counter!(TransportCounts::METRICS[0].0).increment(1);

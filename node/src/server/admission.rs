@@ -25,6 +25,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::{BATCHED_ACTIONS_MAX, BODIES_BYTES_MAX};
 
 use crate::config::networks::client_of;
+use crate::telemetry::metrics::ListenerMetrics;
 use bans::Bans;
 use fair_share::{FairShare, Permit, holder_of};
 
@@ -71,6 +72,8 @@ pub struct Admission {
     pub operations: OperationLimiter,
     addresses: RateLimiter<IpAddr>,
     pub(super) clock: Arc<dyn Clock>,
+    pub(super) http_metrics: ListenerMetrics,
+    pub(super) quic_metrics: ListenerMetrics,
 }
 
 impl Admission {
@@ -86,6 +89,8 @@ impl Admission {
             settings,
             bans,
             clock,
+            http_metrics: ListenerMetrics::new("http"),
+            quic_metrics: ListenerMetrics::new("quic"),
         })
     }
 

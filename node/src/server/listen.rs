@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::{Body, HttpBody};
 use axum::http::Request;
 use axum::http::header::CONTENT_LENGTH;
@@ -33,7 +32,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio_io_timeout::TimeoutWriter;
 use tokio_rustls::TlsAcceptor;
-use tower::ServiceExt;
 
 use nethical_env::Scope;
 use nethical_os::socket::canonical;
@@ -65,6 +63,9 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// The response to a client that sends plaintext HTTP to a TLS listener.
 const SPEAK_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\
     content-length: 43\r\n\r\nThis port speaks TLS: begin with https://.\n";
+
+/// Passes a request to the handler of its route.
+pub type Router = Arc<dyn Fn(Request<Body>) -> BoxFuture<'static, Response> + Send + Sync>;
 
 /// The limits, timeouts and TLS settings of an HTTP listener.
 #[derive(Debug, Clone)]
@@ -411,13 +412,13 @@ impl Service<Request<Incoming>> for ConnectionService {
         };
         // Reset the idle time on every request, even if the handler never marks the connection as
         // busy.
-        drop(permit.work());
+        permit.touch();
         let mut link = self.link.clone();
         link.forwarded_for = forwarded::client(link.address.ip(), request.headers(), &self.proxies);
         link.is_banned = self.bans.is_banned(link.client_address());
         request.extensions_mut().insert(link);
-        let responded = self.router.clone().oneshot(request);
-        responded.map(move |Ok(response)| counted(response, &permit, in_progress)).boxed()
+        let responded = (self.router)(request.map(Body::new));
+        responded.map(move |response| counted(response, &permit, in_progress)).boxed()
     }
 }
 

@@ -5,6 +5,7 @@
 //! and error codes, but never tenant or agent names.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use Kind::{Counter, Gauge, Histogram};
@@ -242,18 +243,34 @@ declare_metrics! {
 pub const LATENCY_BUCKETS_SECONDS: [f64; 14] =
     [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 5.0, 10.0, 30.0];
 
+/// The request metrics of one listener. It keeps the handle of each series, because a lookup allocates
+/// and hashes the labels.
+pub struct ListenerMetrics {
+    name: &'static str,
+    /// One counter per verdict, first for decisions and then for dry runs.
+    verdicts: [[OnceLock<metrics::Counter>; Verdict::ALL.len()]; 2],
+    latency: OnceLock<metrics::Histogram>,
+}
+
+impl ListenerMetrics {
+    /// Creates the metrics of the listener named `name`.
+    pub fn new(name: &'static str) -> Self {
+        Self { name, verdicts: Default::default(), latency: OnceLock::new() }
+    }
+
+    /// Starts timing a request.
+    pub fn start(&self) -> Batch<'_> {
+        Batch { listener: self, started: now() }
+    }
+}
+
 /// Measures one request and its actions, from decoding to response.
-pub struct Batch {
-    server: &'static str,
+pub struct Batch<'a> {
+    listener: &'a ListenerMetrics,
     started: Instant,
 }
 
-impl Batch {
-    /// Starts timing a request on the listener named `server`.
-    pub fn start(server: &'static str) -> Self {
-        Self { server, started: now() }
-    }
-
+impl Batch<'_> {
     /// Returns the time since the start.
     pub fn elapsed(&self) -> Duration {
         now().duration_since(self.started)
@@ -272,16 +289,20 @@ impl Batch {
                 Err(code) => *codes.entry(code.as_str()).or_default() += 1,
             }
         }
-        for (name, counts) in [ACTIONS_TOTAL, DRY_RUNS_TOTAL].into_iter().zip(verdicts) {
+        for ((name, counts), series) in
+            [ACTIONS_TOTAL, DRY_RUNS_TOTAL].into_iter().zip(verdicts).zip(&self.listener.verdicts)
+        {
             for (verdict, count) in Verdict::ALL.into_iter().zip(counts).filter(|(_, count)| *count > 0) {
-                counter!(name, "verdict" => verdict.as_str(), "listener" => self.server).increment(count);
+                let register = || counter!(name, "verdict" => verdict.as_str(), "listener" => self.listener.name);
+                series[verdict as usize].get_or_init(register).increment(count);
             }
         }
         for (code, count) in codes {
             counter!(ERRORS_TOTAL, "code" => code).increment(count);
         }
         if decides {
-            histogram!(LATENCY_SECONDS, "listener" => self.server).record(self.elapsed().as_secs_f64());
+            let register = || histogram!(LATENCY_SECONDS, "listener" => self.listener.name);
+            self.listener.latency.get_or_init(register).record(self.elapsed().as_secs_f64());
         }
     }
 }

@@ -179,14 +179,13 @@ impl Table {
         Some(connection)
     }
 
-    /// Increments the connection's count of pending responses if `more` is `true`, and decrements
-    /// it otherwise.
-    fn owe(&mut self, id: u64, more: bool) {
+    /// Adds `change` to the connection's count of pending responses, and marks it as recently used.
+    fn owe(&mut self, id: u64, change: isize) {
         let turn = self.next_turn();
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let Some(held) = self.holders.get_mut(&connection.holder) else { return };
         held.resting.remove(&connection.since);
-        connection.owed = if more { connection.owed + 1 } else { connection.owed.saturating_sub(1) };
+        connection.owed = connection.owed.saturating_add_signed(change);
         connection.since = turn;
         if connection.owed == 0 {
             held.resting.insert(turn, id);
@@ -333,9 +332,14 @@ impl ConnectionPermit {
         Some(Buffered { permit: self.clone(), bytes })
     }
 
+    /// Resets the connection's idle time.
+    pub fn touch(&self) {
+        self.permits.table.lock().owe(self.id, 0);
+    }
+
     /// Marks the connection as busy until the returned guard is dropped.
     pub fn work(self: &Arc<Self>) -> PendingResponseGuard {
-        self.permits.table.lock().owe(self.id, true);
+        self.permits.table.lock().owe(self.id, 1);
         PendingResponseGuard { permit: self.clone() }
     }
 
@@ -376,7 +380,7 @@ pub struct PendingResponseGuard {
 
 impl Drop for PendingResponseGuard {
     fn drop(&mut self) {
-        self.permit.permits.table.lock().owe(self.permit.id, false);
+        self.permit.permits.table.lock().owe(self.permit.id, -1);
         self.permit.permits.freed.notify_waiters();
     }
 }

@@ -109,7 +109,7 @@ pub fn holder_of(caller: &Caller, address: Option<IpAddr>) -> Arc<str> {
 
 /// Returns the name under which the usage of all callers of `tenant` is tracked.
 pub fn holder_for(tenant: &str) -> Arc<str> {
-    format!("tenant {tenant}").into()
+    ["tenant ", tenant].concat().into()
 }
 
 #[cfg(test)]

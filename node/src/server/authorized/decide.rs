@@ -25,7 +25,6 @@ use nethical_protocol::topology::Addresses;
 use super::{Authorized, claims};
 use crate::server::admission::rates::{Rates, weight};
 use crate::server::submit::{Answer, Item, Refusal, check, id, refuse};
-use crate::telemetry::metrics::Batch;
 use crate::telemetry::traces::Spans;
 
 /// How long the listener waits for the cluster after the deadline before it returns an error
@@ -61,7 +60,9 @@ impl Authorized {
 
     /// Submits each item for either a decision or a dry run, depending on its mode.
     pub async fn submit(&self, items: Vec<(Item, Mode)>, deadline: Duration) -> Vec<Answer> {
-        let batch = Batch::start(self.origin.listener);
+        let metrics =
+            if self.origin.listener == "quic" { &self.admission.quic_metrics } else { &self.admission.http_metrics };
+        let batch = metrics.start();
         let permit = self.admission.admit_batch(&self.caller, items.len());
         let total = items.len();
         let mut answers = Vec::<Answer>::new();

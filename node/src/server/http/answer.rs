@@ -225,7 +225,8 @@ fn rate_limit_policy(quota: &QuotaState) -> String {
 /// Formats `text` as a structured field string (RFC 9651). Characters outside printable ASCII are
 /// replaced with `?`.
 fn field_text(text: &str) -> String {
-    let mut out = String::from("\"");
+    let mut out = String::with_capacity(text.len() + 2);
+    out.push('"');
     for letter in text.chars() {
         match letter {
             '"' | '\\' => out.extend(['\\', letter]),

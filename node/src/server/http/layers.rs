@@ -86,7 +86,7 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
         // stream of them would never reach the limit on the decompressed size.
         body = Body::new(Limited::new(body, BODY_BYTES_MAX));
     }
-    let link = request.extensions.get::<Link>().cloned().expect("the listener attaches the connection");
+    let link = request.extensions.get::<Link>().expect("the listener attaches the connection");
     let address = link.client_address();
     let shows_credential = request.headers.contains_key(AUTHORIZATION);
     let is_probe = health::is_probe(route);

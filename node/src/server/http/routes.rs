@@ -2,16 +2,18 @@
 
 use std::sync::{Arc, LazyLock};
 
-use axum::Router;
 use axum::extract::Request;
 use axum::http::{Method, StatusCode};
+use axum::response::Response;
 use axum::routing::{MethodFilter, get, on};
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::ready;
+use futures::future::{BoxFuture, ready};
+use tower::ServiceExt;
 
 use nethical_cluster::api::{ErasedOperation, ErasedResponse};
 use nethical_protocol::api::{BodyKind, Operation, RequestParts, RevealEntry, Route, Visitor, visit_operations};
+use nethical_protocol::control::caller::Permission;
 use nethical_protocol::error::Problem;
 
 use super::adapters::{authzen, envoy, ext_mcp, forward, guardrail, hooks, legacy, opa};
@@ -19,6 +21,7 @@ use super::call::{Call, Handled, Reply, Routed};
 use super::endpoint::{Endpoint, endpoints};
 use super::state::HttpServer;
 use super::{audit, console, decide, feed, health, layers, mask, not_found, openapi, session, spreadsheet, tail};
+use crate::server::listen::Router;
 
 endpoints! {
     "health";
@@ -104,10 +107,14 @@ async fn document(_: Call) -> Handled {
 /// Builds a router with the routes that `is_wanted` accepts. Requests for unknown paths or methods
 /// receive an RFC 9457 error, like all other failed requests.
 pub fn router(server: &Arc<HttpServer>, is_wanted: fn(&Route) -> bool) -> Router {
-    let mut router = Router::new();
+    let mut router = axum::Router::<()>::new();
+    let mut direct = Vec::<Arc<Routed>>::new();
     for Endpoint { route, handler } in ALL.iter().filter(|endpoint| is_wanted(&endpoint.route)) {
         let method = route.method.parse::<Method>().ok().and_then(|method| MethodFilter::try_from(method).ok());
         let routed = Routed::new(server.clone(), route, *handler);
+        if route.permission == Some(Permission::Decide) && !route.path.contains('{') {
+            direct.push(routed.clone());
+        }
         let serve = move |request: Request| layers::serve(routed, request);
         router = router.route(route.path, on(method.expect("routes have ordinary methods"), serve));
     }
@@ -123,7 +130,20 @@ pub fn router(server: &Arc<HttpServer>, is_wanted: fn(&Route) -> bool) -> Router
     let fallback = move |request: Request| layers::serve(unknown, request);
     let router = router.fallback(fallback.clone()).method_not_allowed_fallback(fallback);
     // Without `with_state`, axum would rebuild a route's service for every request.
-    router.with_state(())
+    let router: axum::Router = router.with_state(());
+    Arc::new(move |request: Request| dispatch(&direct, &router, request))
+}
+
+/// Passes a request to its route. The decision routes in `direct` have fixed paths and bypass axum, which
+/// would clone and box a service and its future for every request.
+fn dispatch(direct: &[Arc<Routed>], router: &axum::Router, request: Request) -> BoxFuture<'static, Response> {
+    let path = request.uri().path();
+    let method = request.method().as_str();
+    let found = direct.iter().find(|routed| routed.route.path == path && routed.route.method == method);
+    match found {
+        Some(routed) => layers::serve(routed.clone(), request),
+        None => router.clone().oneshot(request).map(|Ok(response)| response).boxed(),
+    }
 }
 
 /// Returns `true` for the routes that are served on the port for health probes and metrics.
