@@ -8,12 +8,8 @@ from cluster import HOST, TIMEOUT_S
 
 PIPELINED = 50
 TAIL = "/v1/audit/tail"
-# One request to this route runs a query for each page, and each query has its own deadline.
-CSV, CSV_PAGES_MAX = "/v1/audit/entries.csv", 20
 # Routes that take almost no input, and are therefore called less often.
 RARE = ("/openapi.json", "/metrics", "/health", "/livez", "/readyz", "/.well-known", "/v1/login")
-# An export has the same parameters as a query, but takes up to 20 times as long.
-RARE += (CSV,)
 FRAMINGS = [
     b"Transfer-Encoding: chunked",
     b"Transfer-Encoding: chunked\r\n\r\nffffffffffffffff",
@@ -37,11 +33,20 @@ async def connected(cluster, rng):
         writer.transport.abort()
 
 
-async def read_answer(reader, timeout_s=TIMEOUT_S):
-    async with asyncio.timeout(timeout_s):
+async def read_chunks(reader):
+    chunks = []
+    while size := int(await reader.readuntil(b"\r\n"), 16):
+        chunks.append((await reader.readexactly(size + 2))[:-2])
+    while await reader.readuntil(b"\r\n") != b"\r\n":
+        pass  # Skip the trailers.
+    return b"".join(chunks)
+
+
+async def read_answer(reader):
+    async with asyncio.timeout(TIMEOUT_S):
         head = await reader.readuntil(b"\r\n\r\n")
         if b"transfer-encoding: chunked" in head:
-            return head + await reader.readuntil(b"0\r\n\r\n")
+            return head + await read_chunks(reader)
         length = re.search(rb"content-length: (\d+)", head)
         return head + await reader.readexactly(int(length[1]) if length else 0)
 
@@ -62,9 +67,8 @@ async def pipeline(cluster, rng, routes, callers):
         writer.write(b"".join(request for _, request in drawn))
         with suppress(*CLOSED):
             for pair, request in drawn:
-                queries = CSV_PAGES_MAX if pair[1] == CSV else 1
                 try:
-                    answer = await read_answer(reader, queries * TIMEOUT_S)
+                    answer = await read_answer(reader)
                 except TimeoutError:
                     yield request, "hangs", b""
                     return

@@ -7,7 +7,7 @@ use axum::extract::ws::WebSocketUpgrade;
 use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::header::{CONTENT_TYPE, UPGRADE};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, Version};
 use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
 use serde::Serialize;
@@ -89,6 +89,8 @@ pub struct Call {
     pub headers: HeaderMap,
     /// The request URI.
     pub uri: Uri,
+    /// The request's HTTP version.
+    pub version: Version,
     /// The path parameters as name-value pairs, in path order.
     pub params: Vec<(String, String)>,
     /// The body as a string. It is empty if the route accepts no body.
@@ -215,7 +217,8 @@ impl Call {
         let caller = api.caller.clone();
         let headers = parts.headers;
         let uri = parts.uri;
-        Ok(Self { server, api, caller, headers, uri, params, body, message, socket, link, routed })
+        let version = parts.version;
+        Ok(Self { server, api, caller, headers, uri, version, params, body, message, socket, link, routed })
     }
 
     /// Returns the caller's tenant, which is the default for requests that do not specify a tenant.

@@ -25,6 +25,7 @@ use axum::http::header::{
     STRICT_TRANSPORT_SECURITY, VARY,
 };
 use axum::http::request::Parts;
+use axum::http::{Extensions, HeaderMap, StatusCode, Version};
 use axum::response::{IntoResponse, Response};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
@@ -206,7 +207,12 @@ fn with_gzip(admitted: Admitted, request: Request) -> BoxFuture<'static, Result<
 }
 
 fn worth_compressing() -> impl Predicate {
-    DefaultPredicate::new().and(SizeAbove::new(COMPRESSED_BYTES_MIN))
+    DefaultPredicate::new().and(SizeAbove::new(COMPRESSED_BYTES_MIN)).and(may_be_buffered)
+}
+
+/// A stream tells proxies not to buffer it. It is not compressed, because [`buffered`] would do so too.
+fn may_be_buffered(_: StatusCode, _: Version, headers: &HeaderMap, _: &Extensions) -> bool {
+    !headers.contains_key("x-accel-buffering")
 }
 
 fn to_response(handled: Handled) -> Result<Response, Infallible> {
@@ -278,7 +284,7 @@ fn body_limit(server: &HttpServer, route: &Route) -> usize {
     server.options.body_bytes_max + if observes { OBSERVATION_BYTES_MAX } else { 0 }
 }
 
-fn check_head(headers: &axum::http::HeaderMap, bytes_max: usize) -> Result<(), Problem> {
+fn check_head(headers: &HeaderMap, bytes_max: usize) -> Result<(), Problem> {
     if let Some(encoding) = headers.get(CONTENT_ENCODING).filter(|encoding| *encoding != "identity") {
         return Err(Problem::new(
             Code::UnsupportedMediaType,

@@ -1,4 +1,4 @@
-//! Tests that the CSV export is paginated and never returns an incomplete page.
+//! Tests that the CSV export is paginated or streamed, and never reports an incomplete result as complete.
 
 use super::*;
 
@@ -23,8 +23,25 @@ async fn without_a_limit_several_pages_form_one_file() {
     let rig = rig(Scripted::deciding(vec![])).await;
     rig.script.append(1_200);
 
-    let all = rig.get("/v1/audit/entries.csv").await;
-    assert_eq!((all.header("nethical-next-cursor"), all.body.lines().count()), (None, 1_201));
+    let all = start_export(&rig).await;
+    assert!(!all.headers().contains_key("nethical-next-cursor"));
+    assert_eq!(all.text().await.expect("a complete body").lines().count(), 1_201);
+}
+
+#[tokio::test]
+async fn a_failure_after_the_first_page_aborts_the_transfer() {
+    let rig = rig(Scripted::deciding(vec![])).await;
+    rig.script.append(1_000_000);
+
+    let response = start_export(&rig).await;
+    assert_eq!(response.status().as_u16(), 200);
+    rig.script.silence(vec![4]);
+    assert!(response.text().await.is_err());
+}
+
+async fn start_export(rig: &Rig) -> reqwest::Response {
+    let request = http2_client().get(format!("http://{}/v1/audit/entries.csv", rig.address));
+    request.header("accept-encoding", "gzip").send().await.expect("a response")
 }
 
 #[tokio::test]
