@@ -97,7 +97,9 @@ impl Patterns {
         let id = canonical_id(keys, name);
         let matching = self.0.get(tenant).into_iter().flat_map(|patterns| patterns.iter());
         let matching = matching.filter(|pattern| names::matches(pattern, name)).map(|pattern| id_of(keys, pattern));
-        let also: BTreeSet<KeyedId> = matching.chain([keys.keyed_id("tool", names::with_server(name))]).collect();
+        let full_name = names::with_server(name);
+        let with_server = (full_name != names::canonical(name)).then(|| keys.keyed_id("tool", &full_name));
+        let also: BTreeSet<KeyedId> = matching.chain(with_server).collect();
         ToolMatcher { id, also: also.into_iter().filter(|other| *other != id).collect() }
     }
 }

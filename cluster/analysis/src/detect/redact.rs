@@ -214,13 +214,13 @@ impl<'a> Redactor<'a> {
         if self.policy == Redaction::None {
             return (Cow::Borrowed(text), Vec::new());
         }
-        let is_json = form == Form::Json && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
-        let Some(finds) = self.finds(text, form) else { return (Cow::Owned(unscanned(is_json)), vec![whole(text)]) };
+        let is_json = || form == Form::Json && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
+        let Some(finds) = self.finds(text, form) else { return (Cow::Owned(unscanned(is_json())), vec![whole(text)]) };
         if finds.is_empty() {
             return (Cow::Borrowed(text), Vec::new());
         }
         let mut writer = Writer::new(self, text);
-        match is_json {
+        match is_json() {
             true => json::redact(&mut writer, &finds),
             false => writer.pieces(&finds, 0..text.len()),
         }

@@ -221,8 +221,15 @@ struct UntrustedMarker<'s> {
 impl UntrustedMarker<'_> {
     /// Returns marks with the given origin for the words that the user has not written.
     fn untold(&self, origin: Origin, words: impl Iterator<Item = String>) -> impl Iterator<Item = WordHash> {
-        let is_untold = |word: &WordHash| !self.told.1.contains(word) && !self.session.is_trusted(*word);
-        words.map(|word| self.marker.mark(&word)).filter(is_untold).map(move |word| origin.mark(word))
+        words
+            .map(|word| self.marker.mark(&word))
+            .filter(|word| self.is_untold(*word))
+            .map(move |word| origin.mark(word))
+    }
+
+    /// Returns `true` if the user has not written the word with this mark.
+    fn is_untold(&self, word: WordHash) -> bool {
+        !self.told.1.contains(&word) && !self.session.is_trusted(word)
     }
 
     /// Returns `true` if a string has more words that the user did not write than fit into a field.
@@ -257,17 +264,18 @@ impl UntrustedMarker<'_> {
         let texts = || free.iter().rev();
         let titles = short.iter().filter(|field| has_spaces(field));
         let others = texts().flat_map(names).chain(self.texts.iter().flat_map(queries).map(str::to_owned));
-        let is_new = |value: &String| {
-            let mark = self.marker.mark(value);
-            !fields.1.contains(&mark) && !self.session.is_field(mark) && !self.session.is_own(mark)
+        let mark_if_new = |value: String| {
+            let mark = self.marker.mark(&value);
+            let is_new = !fields.1.contains(&mark) && !self.session.is_field(mark) && !self.session.is_own(mark);
+            (is_new && self.is_untold(mark)).then(|| Origin::FreeText.mark(mark))
         };
         // Skip repeated values before hashing them.
         let mut seen = BTreeSet::new();
         let distinct = texts().chain(titles).flat_map(identifiers).filter(|value| seen.insert(value.clone()));
         let mut tainted = Marks::default();
-        tainted.extend(self.untold(Origin::FreeText, distinct.filter(is_new)));
+        tainted.extend(distinct.filter_map(mark_if_new));
         overflow(&mut tainted, Origin::FreeText);
-        tainted.extend(self.untold(Origin::FreeText, others.filter(is_new)));
+        tainted.extend(others.filter_map(mark_if_new));
         tainted
     }
 

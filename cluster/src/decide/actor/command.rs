@@ -26,7 +26,7 @@ use nethical_ledger::quota::Subject;
 use nethical_ledger::quota::band::QuotaLevel;
 use nethical_ledger::sessions::SessionKey;
 use nethical_ledger::taint::Session;
-use nethical_policy::taint::{SessionView, SourceNames, classifier_score};
+use nethical_policy::taint::{Marker, SessionView, SourceNames, classifier_score};
 use nethical_policy::{AgentFacts, Bundle, DecidingBundles, LocalTime, evaluate_in_session, input};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::decision::{EnforcementMode, Verdict};
@@ -57,6 +57,7 @@ const IDS_REMEMBERED_MAX: usize = 32;
 #[derive(Default)]
 pub struct Builder {
     agent: Option<ActorKeys>,
+    marker: Option<Marker>,
     /// Cache of keyed ids, as (purpose, name, keyed id).
     ids: Vec<(&'static str, Box<str>, KeyedId)>,
     /// Cached matchers for the tools that the agent has used, by tool name. The cache is valid only
@@ -145,7 +146,7 @@ impl Builder {
         let capacity =
             QuotaHeadroom { leader_state, view: &view, tenant: &tenant.spec.tenant, subject: &subject, costs: &costs };
         let bands = capacity.under(bundles.each());
-        let marker = tenant.marker();
+        let marker = *self.marker.get_or_insert_with(|| tenant.marker());
         let time = LocalTime::at(now_ns, tenant.time_zone());
         let mut seen = PolicyFactsV1 { time, bands, bundle: bundles.cluster.id(), ..agent };
         let wanted = leader_state.context().prepared.detectors.without(tenant.detectors_off());
@@ -409,9 +410,12 @@ fn body_plaintext(
     // below.
     drop(analysis);
     let masked = storage::mask(detectors, redaction, action, &mut read);
-    let action = masked.as_ref().unwrap_or(action);
-    let shortened = omits_content.then(|| redact::without_content(action));
-    let (action, read) = redact::stored(detectors, redaction, shortened.as_ref().unwrap_or(action), read);
+    let action = if omits_content {
+        redact::without_content(masked.as_ref().unwrap_or(action))
+    } else {
+        masked.unwrap_or_else(|| action.clone())
+    };
+    let (action, read) = redact::stored(detectors, redaction, action, read);
     // The name of an API key can identify a person, and evaluation does not depend on it.
     let action = Action { owner: String::new(), ..action };
     let evaluation = decide.evaluation.clone();
