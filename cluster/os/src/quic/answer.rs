@@ -226,7 +226,9 @@ impl AnswerWriter {
     async fn run(self, mut send: SendStream, mut ready: mpsc::Receiver<Answer>) {
         let mut taken = Vec::new();
         while ready.recv_many(&mut taken, TAKEN_ANSWERS_MAX).await > 0 {
-            if transport::gathers_writes(self.lane) {
+            // The stream's reader holds one sender, and each pending call holds another.
+            let is_busy = ready.sender_strong_count() > 1;
+            if transport::gathers_writes(self.lane, is_busy) {
                 tokio::task::yield_now().await;
             }
             while taken.len() < TAKEN_ANSWERS_MAX {

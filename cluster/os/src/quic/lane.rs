@@ -119,7 +119,8 @@ impl LaneTask {
                     _ = &mut *over => return,
                     count = self.calls.recv_many(&mut self.taken, TAKEN_CALLS_MAX) => if count == 0 { return },
                 }
-                if transport::gathers_writes(self.lane) {
+                let is_busy = !unanswered.table.lock().callers.is_empty();
+                if transport::gathers_writes(self.lane, is_busy) {
                     tokio::task::yield_now().await;
                 }
                 while self.taken.len() < TAKEN_CALLS_MAX {

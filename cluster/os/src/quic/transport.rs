@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quinn::{
-    AsyncUdpSocket, ClientConfig, Connection, ConnectionError, ConnectionId, ConnectionIdGenerator, Endpoint,
-    EndpointConfig, IdleTimeout, ServerConfig, TransportConfig, TransportErrorCode, VarInt,
+    AckFrequencyConfig, AsyncUdpSocket, ClientConfig, Connection, ConnectionError, ConnectionId, ConnectionIdGenerator,
+    Endpoint, EndpointConfig, IdleTimeout, ServerConfig, TransportConfig, TransportErrorCode, VarInt,
 };
 use rand::Rng as _;
 use rand_chacha::ChaCha12Rng;
@@ -26,6 +26,11 @@ pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// The round-trip time that is assumed before the first measurement. With this value, a lost
 /// initial packet is resent after 300 ms instead of one second.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
+/// Number of packets that a peer may receive without acknowledging them at once
+/// (draft-ietf-quic-ack-frequency). The response to a call of this size then carries the ACK. The
+/// value must stay well below the initial congestion window of about ten packets, because a sender
+/// with a smaller window waits for the peer's ACK timer.
+const ACK_ELICITING_THRESHOLD: u32 = 4;
 /// Flow control window of a stream, in bytes. It fits one frame of the maximum size, and allows 20
 /// MB/s at a round-trip time of 200 ms.
 const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
@@ -101,7 +106,11 @@ fn is_of_tls(code: TransportErrorCode) -> bool {
 pub(super) fn transport() -> Arc<TransportConfig> {
     let mut transport = TransportConfig::default();
     let idle = IdleTimeout::try_from(IDLE_TIMEOUT).expect("three seconds fit a QUIC timeout");
+    // A gap is still acknowledged at once, as in RFC 9000 §13.2.1.
+    let mut acks = AckFrequencyConfig::default();
+    acks.ack_eliciting_threshold(VarInt::from_u32(ACK_ELICITING_THRESHOLD)).reordering_threshold(VarInt::from_u32(1));
     transport
+        .ack_frequency_config(Some(acks))
         .max_idle_timeout(Some(idle))
         .keep_alive_interval(Some(KEEP_ALIVE))
         .initial_rtt(INITIAL_RTT)
@@ -127,8 +136,15 @@ pub(super) fn priority(lane: Lane) -> i32 {
 /// Returns `true` if the task that writes a lane's stream yields before writing, so that messages
 /// from other tasks can join the same write. The lane for Raft log replication does not yield,
 /// because its messages are already batched and every decision waits for them.
-pub(super) fn gathers_writes(lane: Lane) -> bool {
-    lane != Lane::Log
+///
+/// Yielding makes the runtime poll for I/O, which is a system call. A forwarded action and its
+/// response therefore yield only if the lane `is_busy` with other calls.
+pub(super) fn gathers_writes(lane: Lane, is_busy: bool) -> bool {
+    match lane {
+        Lane::Log => false,
+        Lane::Decide => is_busy,
+        Lane::Pulse | Lane::Control | Lane::Bulk => true,
+    }
 }
 
 /// Derives the key for QUIC stateless resets from the node's private key. The key is therefore the
