@@ -65,12 +65,20 @@ pub struct ControlClient {
     pub tenants_wanted: Notify,
     /// Notified when the control group has new events.
     pub nudged: Notify,
+    /// See [`Validator::unreserved_slot`].
+    pub(crate) validation_slot: tokio::sync::Mutex<()>,
 }
 
 impl ControlClient {
     /// Returns the validator for untrusted policy text.
     pub fn validator(&self) -> Validator<'_> {
-        Validator { sandbox: &*self.env.policy_sandbox, prepared: &self.prepared }
+        let sandbox = &*self.env.policy_sandbox;
+        Validator { sandbox, prepared: &self.prepared, unreserved_slot: &self.validation_slot, is_draft: false }
+    }
+
+    /// Returns the validator for policy text that is only tested.
+    pub fn draft_validator(&self) -> Validator<'_> {
+        Validator { is_draft: true, ..self.validator() }
     }
 
     /// Queues a tenant for creation in the background, in a cluster that creates tenants

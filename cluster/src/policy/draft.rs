@@ -44,7 +44,7 @@ pub async fn check(policy: Arc<Policies>, tenant: Option<String>, draft: PolicyD
     let expanded = layering::expand(&policy.rules.view(), tenant.as_deref(), &draft.text);
     let base = expanded.as_ref().ok().and_then(|text| Layered::of(text).base);
     let validated = match expanded {
-        Ok(text) => policy.control.validator().check(Owner::of(tenant.as_deref()), &text, action.clone()).await?,
+        Ok(text) => policy.control.draft_validator().check(Owner::of(tenant.as_deref()), &text, action.clone()).await?,
         Err(problems) => Validated::Invalid(problems),
     };
     let valid = match validated {

@@ -55,7 +55,7 @@ type ReplayCursor = (GroupId, Option<u64>);
 /// Replays one page of recorded decisions against the candidate bundle `text`.
 pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> Result<ReplayPage, Problem> {
     let tenant = query.tenant.as_deref();
-    let candidate = policy.control.validator().validate(Owner::of(tenant), &text).await?;
+    let candidate = policy.control.draft_validator().validate(Owner::of(tenant), &text).await?;
     let slot = policy.draft_slot.clone().lock_owned().await;
     let (mut page, groups) = Page::of(&policy, tenant, candidate, Some(slot)).await?;
     page.out.lost_records = policy.topology.now().lost_records(&groups, query.from_ns);

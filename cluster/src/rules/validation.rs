@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rkyv::rancor::Error;
 use rkyv::util::AlignedVec;
+use tokio::sync::Mutex;
 
 use nethical_analysis::detect::Detectors;
 use nethical_env::sandbox::{Sandbox, SandboxError};
@@ -72,6 +73,11 @@ pub struct Validator<'a> {
     pub sandbox: &'a dyn Sandbox,
     /// Caches the digests of recently validated bundles.
     pub prepared: &'a Prepared,
+    /// Held while the sandbox validates a draft or a tenant's bundle. The sandbox runs two
+    /// validations at a time, so this reserves one of them for changes to the cluster's policy.
+    pub unreserved_slot: &'a Mutex<()>,
+    /// Whether the bundle is only tested, and will not be stored.
+    pub is_draft: bool,
 }
 
 impl Validator<'_> {
@@ -116,6 +122,7 @@ impl Validator<'_> {
 
     async fn run(&self, request: &ValidationRequest) -> Result<Vec<PolicyError>, Problem> {
         let input = rkyv::to_bytes::<Error>(request).expect("encoding into memory cannot fail").to_vec();
+        let _slot = if self.is_draft || request.is_of_tenant { Some(self.unreserved_slot.lock().await) } else { None };
         let error = match self.sandbox.run(Bytes::from(input)).await {
             Ok(output) => match serde_json::from_slice::<Vec<PolicyError>>(&output) {
                 Ok(problems) => return Ok(problems),
@@ -175,6 +182,9 @@ pub fn serve(input: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use futures::FutureExt;
     use futures::future::BoxFuture;
 
     use nethical_env::sandbox::InlineSandbox;
@@ -190,10 +200,48 @@ mod tests {
         }
     }
 
+    /// Counts validations, and never finishes one.
+    #[derive(Default)]
+    struct Hung(AtomicUsize);
+
+    impl Sandbox for Hung {
+        fn run(&self, _input: Bytes) -> BoxFuture<'static, Result<Bytes, SandboxError>> {
+            self.0.fetch_add(1, Ordering::Relaxed);
+            Box::pin(std::future::pending())
+        }
+    }
+
+    #[tokio::test]
+    async fn drafts_and_tenants_leave_a_slot_for_the_clusters_policy() {
+        let sandbox = Hung::default();
+        let prepared = Prepared::default();
+        let changes =
+            Validator { sandbox: &sandbox, prepared: &prepared, unreserved_slot: &Mutex::new(()), is_draft: false };
+        let drafts = Validator { is_draft: true, ..changes };
+
+        let mut running = Vec::new();
+        for (validator, owner, started) in [
+            (&changes, Owner::Tenant, 1),
+            (&changes, Owner::Tenant, 1),
+            (&drafts, Owner::Cluster, 1),
+            (&changes, Owner::Cluster, 2),
+        ] {
+            let mut validation = Box::pin(validator.validate(owner, "slow"));
+            assert!(validation.as_mut().now_or_never().is_none());
+            assert_eq!(sandbox.0.load(Ordering::Relaxed), started);
+            running.push(validation);
+        }
+    }
+
     #[tokio::test]
     async fn a_bad_bundle_is_refused_with_a_code_and_the_number_of_problems() {
         let prepared = Prepared::default();
-        let validator = Validator { sandbox: &InlineSandbox(serve), prepared: &prepared };
+        let validator = Validator {
+            sandbox: &InlineSandbox(serve),
+            prepared: &prepared,
+            unreserved_slot: &Mutex::new(()),
+            is_draft: false,
+        };
         let bad = "@id(\"a\") @verdict(\"no\") forbid(principal, action, resource);\nforbid(";
         let problem = validator.validate(Owner::Cluster, bad).await.expect_err("it is not a bundle");
         assert_eq!(problem.code, Code::InvalidPolicy);
@@ -204,10 +252,15 @@ mod tests {
     async fn validation_is_cached_per_owner_and_the_error_names_an_exceeded_limit() {
         let prepared = Prepared::default();
         let text = default_bundle_text();
-        let working = Validator { sandbox: &InlineSandbox(serve), prepared: &prepared };
+        let working = Validator {
+            sandbox: &InlineSandbox(serve),
+            prepared: &prepared,
+            unreserved_slot: &Mutex::new(()),
+            is_draft: false,
+        };
         working.validate(Owner::Cluster, text).await.expect("it is valid");
 
-        let exhausted = Validator { sandbox: &OutOfCpuTime, prepared: &prepared };
+        let exhausted = Validator { sandbox: &OutOfCpuTime, ..working };
         exhausted.validate(Owner::Cluster, text).await.expect("it is remembered");
         let problem = exhausted.validate(Owner::Tenant, text).await.expect_err("it is not remembered for tenants");
         assert_eq!(problem.code, Code::InvalidPolicy);

@@ -173,7 +173,7 @@ impl NodeHandles {
                 control, partitions, audits, control_hint, acknowledged, lifecycles, mismatched; }
             repair = LogRepair { uses: env, options, topology, rpc, replicas; defaults: salvages; }
             control = ControlClient { uses: env, options, topology, keyring, prepared, clock_monitor, rpc, rules,
-                replicas; defaults: asked_tenants, heard, rate_limits, pages, tenants_wanted, nudged; }
+                replicas; defaults: asked_tenants, heard, rate_limits, pages, tenants_wanted, nudged, validation_slot; }
             reader = AuditReader { uses: env, options, topology, prepared, rpc, rules, keys, replicas;
                 owns: index_cache, texts; }
             signer = CheckpointSigner { uses: options, rules, backup; owns: seeds; defaults: cosigner; }
