@@ -6,6 +6,7 @@ a method `close`, and the number of actions per request in `batch`.
 
 import asyncio
 import collections
+import itertools
 import math
 import re
 import sys
@@ -117,13 +118,16 @@ class Results:
         }
 
 
-async def closed_loop(callers, seconds):
-    """Each caller sends its next request as soon as it has a response."""
+async def closed_loop(callers, seconds, requests_per_s=math.inf):
+    """Each caller sends its next request as soon as it has a response, unless that would exceed the total rate."""
     results = Results()
+    schedule = (results.begun + number / requests_per_s for number in itertools.count())
 
     async def repeat(caller):
-        while (now := time.monotonic()) < results.begun + seconds:
-            await results.measure(caller, now)
+        while (due := max(next(schedule), now := time.monotonic())) < results.begun + seconds:
+            if due > now:
+                await asyncio.sleep(due - now)
+            await results.measure(caller, due)
 
     await asyncio.gather(*map(repeat, callers))
     return results.summary()

@@ -13,6 +13,7 @@ import contextlib
 import functools
 import gc
 import json
+import math
 import os
 import pathlib
 import re
@@ -40,13 +41,15 @@ def cpu_s(pid):
     return ticks / os.sysconf("SC_CLK_TCK")
 
 
-async def measure(callers, pids, seconds):
+async def measure(callers, pids, seconds, rate):
     before = {name: cpu_s(pid) for name, pid in pids.items()}
     generator_before = time.process_time()
-    results = await closed_loop(callers, seconds)
+    results = await closed_loop(callers, seconds, rate)
     generator_s = time.process_time() - generator_before
     if not results["decided"]:
         raise RuntimeError(f"no action was decided: {results}")
+    if math.isfinite(rate) and results["decided_per_s"] < 0.95 * rate:
+        raise RuntimeError(f"the rate was not reached; choose a lower one: {results}")
 
     cpu_us = {name: round(1e6 * (cpu_s(pid) - before[name]) / results["decided"]) for name, pid in pids.items()}
     for caller in callers:
@@ -75,12 +78,13 @@ async def watch_snapshots(cluster, sizes):
     while True:
         await asyncio.sleep(0.5)
         for path in (path for directory in directories for path in directory.glob("*.snap")):
-            status = path.stat()
-            if status.st_mtime_ns > begun_ns:
-                sizes[path, status.st_mtime_ns] = status.st_size
+            with contextlib.suppress(FileNotFoundError):
+                status = path.stat()
+                if status.st_mtime_ns > begun_ns:
+                    sizes[path, status.st_mtime_ns] = status.st_size
 
 
-async def measure_nethical(binary, tenants, seconds):
+async def measure_nethical(binary, tenants, seconds, rate):
     with shop.started(binary) as (cluster, keys):
         callers = [shop.Caller(keys, tenant, number) for number, tenant in enumerate(tenants)]
         await closed_loop(callers, seconds / 10)
@@ -89,7 +93,7 @@ async def measure_nethical(binary, tenants, seconds):
         lookups = cache_lookups(cluster)
         snapshots = {}
         watcher = asyncio.create_task(watch_snapshots(cluster, snapshots))
-        results = await measure(callers, {f"node-{node}": cluster.pid(node) for node in shop.NODES}, seconds)
+        results = await measure(callers, {f"node-{node}": cluster.pid(node) for node in shop.NODES}, seconds, rate)
         watcher.cancel()
 
         check_records(lambda: cluster.records() - records, results)
@@ -102,11 +106,11 @@ async def measure_nethical(binary, tenants, seconds):
         }
 
 
-async def measure_peers(tenants, seconds):
+async def measure_peers(tenants, seconds, rate):
     with peers.started(len(tenants)) as pids:
         callers = [peers.Caller(tenant) for tenant in tenants]
         records = (await closed_loop(callers, seconds / 10))["decided"]
-        results = await measure(callers, pids, seconds)
+        results = await measure(callers, pids, seconds, rate)
         check_records(lambda: int(peers.sql("SELECT count(*) FROM audit")) - records, results)
         return results
 
@@ -126,6 +130,7 @@ def main():
     parser.add_argument("--seconds", type=float, default=60, help="duration of each measurement")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--connections", type=int, default=64, help="number of concurrent conversations")
+    parser.add_argument("--rate", type=float, default=math.inf, help="actions per second; the default is no limit")
     parser.add_argument("--no-peers", action="store_true", help="measure only Nethical")
     options = parser.parse_args()
     # The pauses of the cycle collector would be measured as latency.
@@ -141,7 +146,7 @@ def main():
         for name, system in systems.items():
             # Flush the previous system's files, so that they are not written during this measurement.
             os.sync()
-            results = asyncio.run(system(tenants, options.seconds))
+            results = asyncio.run(system(tenants, options.seconds, options.rate))
             rounds[name].append(results)
             if PEERS in rounds:
                 results["cpu_ratio"] = round(rounds[PEERS][-1]["cpu_us"] / results["cpu_us"], 2)
@@ -150,6 +155,8 @@ def main():
     print(json.dumps({"rounds": rounds, "medians": {name: medians(rounds[name]) for name in rounds}}, indent=2))
     if any(one["failed"] for results in rounds.values() for one in results):
         sys.exit("some actions got a wrong verdict or none")
+    if any(one.get("snapshots") == 0 for results in rounds.values() for one in results):
+        sys.exit("a round was too short to include a snapshot; increase --seconds")
 
 
 if __name__ == "__main__":
