@@ -77,7 +77,8 @@ def measure(binary, case, seconds):
         targets["every action is sent"] = not large["not_sent"]
     else:
         targets[f"the small tenant's p99 is below {P99_MS_MAX} ms"] = small["p99_ms"] < P99_MS_MAX
-        targets["excess load gets `overloaded` and a retry time"] = set(large["failed"]) <= {"overloaded"}
+        targets["excess load gets `overloaded` and a retry time"] = set(large["failed"]) == {"overloaded"}
+        targets["the large tenant keeps half of the capacity"] = large["decided_per_s"] >= capacity / 2
     missed = [target for target, is_met in targets.items() if not is_met]
     return {"capacity_per_s": capacity, "large": large, "small": small, "peak_rss_mib": memory_mib, "missed": missed}
 

@@ -74,8 +74,7 @@ class BatchCaller(Caller):
         if not response.startswith(b"HTTP/1.1 200"):
             results.failed[error_code(response)] += self.batch
         elif len(verdicts) < self.batch:
-            # Parsing every item would be too slow in a flood, so the first error stands for the others.
-            results.failed[error_code(response[response.index(b'"problem"') :])] += self.batch - len(verdicts)
+            results.failed.update(map(error_code, response.split(b'"problem"')[1:]))
 
 
 @functools.cache

@@ -71,7 +71,11 @@ impl Workload {
             let node = self.any_node(rng);
             let actions: Vec<Action> =
                 (0..self.work.spread_agents).map(|agent| self.action(SPREAD, &agent_name(agent), rng)).collect();
-            for answer in self.decide(CLIENT, node, actions).await.unwrap_or_default() {
+            let Some(answers) = self.decide(CLIENT, node, actions).await else {
+                self.history.contradicted(format!("node {node} did not respond during another tenant's flood"));
+                continue;
+            };
+            for answer in answers {
                 if let Err(problem) = &answer.result
                     && !is_served(&answer)
                 {

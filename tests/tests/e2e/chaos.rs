@@ -73,7 +73,11 @@ async fn slow_a_small_tenant_is_served_while_another_tenant_floods_the_cluster()
         pause(Duration::from_millis(200));
         statuses.push(cluster.post(2, "/v1/decisions", action.as_bytes()).ok().map(|response| response.0));
     }
+    let exited = flood.try_wait().expect("a status");
     flood.kill().expect("killed");
     flood.wait().expect("ended");
+    assert_eq!(exited, None, "the flood ended early");
+    let flooded = cluster.get(1, "/v1/audit/entries?tenant=load-test&kind=decision&limit=1").expect("a page");
+    assert!(flooded["entries"][0].is_object(), "the flood was not decided: {flooded}");
     assert_eq!(statuses, [Some(200); 50]);
 }
