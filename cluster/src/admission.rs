@@ -1,4 +1,4 @@
-//! Admission control across nodes: the bans of client addresses.
+//! Bans of client addresses, which the nodes share with each other.
 
 use std::sync::Arc;
 

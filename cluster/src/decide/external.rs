@@ -165,6 +165,8 @@ impl ExternalDetector {
             let withheld = Redactor::new(&detectors, Redaction::Minimal, Mode::Mask).ranges(&args_json)?;
             ScanText::of(&args_json, &withheld)
         };
+        // This bypasses the fair queue, where a backlog would make the scan time out and change the verdict.
+        // The scan permits and `DETECTOR_ARGS_BYTES_MAX` bound the work.
         run_blocking(&*self.env.evaluation_pool, extract).await.flatten()
     }
 

@@ -90,7 +90,7 @@ impl Opened {
 }
 
 /// Decrypts the bodies of records from one group and returns one result per record. `records`
-/// contains pairs of leaf index and stored body, in ascending index order.
+/// contains pairs of leaf index and stored body.
 pub async fn open(reader: &Arc<AuditReader>, group: GroupId, records: &[(u64, &[u8])]) -> Vec<Opened> {
     open_leading(reader, group, records, usize::MAX).await
 }

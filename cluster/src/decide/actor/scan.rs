@@ -1,7 +1,7 @@
-//! Runs the external detector on a request while it waits in the mailbox of its agent's actor.
+//! Runs the external detector on a request while it waits in the backlog of its agent's actor.
 //!
 //! A scan starts when its action is submitted, so the scans of one agent overlap, and each timeout
-//! runs from the action's arrival. The actor awaits the results in the order of its mailbox, which
+//! runs from the action's arrival. The actor awaits the results in the order of its backlog, which
 //! keeps the agent's actions in order. There is at most one task per queued action.
 
 use tokio::task::JoinHandle;

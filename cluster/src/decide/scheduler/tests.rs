@@ -78,7 +78,7 @@ fn an_agent_skips_rounds_after_a_slow_job_but_does_not_starve() {
 }
 
 #[test]
-fn neither_large_jobs_nor_one_tenant_occupy_all_slots() {
+fn neither_large_jobs_nor_one_tenants_small_jobs_occupy_all_slots() {
     for (tenants, is_large) in [([1, 2], true), ([1, 1], false)] {
         let mut queue = FairQueue::new(3);
         for tenant in tenants {
