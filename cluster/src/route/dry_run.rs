@@ -200,7 +200,7 @@ async fn schedule(
         move || judge(&router, &leader_state, &action, scan.as_ref(), now_ns)
     };
     let tenant = router.rules.view().tenant(&action.tenant).map(|tenant| tenant.id).unwrap_or_default();
-    let result = leader_state.context().scheduler.run(tenant, action.text_bytes(), work).await;
+    let result = leader_state.context().scheduler.run(tenant, action, work).await;
     result.unwrap_or_else(|| Err(Problem::new(Code::Internal, "the task that performs the dry run panicked")))
 }
 

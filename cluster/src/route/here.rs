@@ -199,7 +199,7 @@ async fn with_transform(
     if asked.action.text_bytes() <= SMALL_BYTES_MAX {
         return Ok(work());
     }
-    let redacted = leader_state.context().scheduler.run(tenant_id, asked.action.text_bytes(), work).await;
+    let redacted = leader_state.context().scheduler.run(tenant_id, &asked.action, work).await;
     redacted.ok_or_else(|| Problem::new(Code::Internal, "the task that redacts the action's arguments panicked"))
 }
 

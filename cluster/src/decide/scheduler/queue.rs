@@ -4,8 +4,9 @@
 //! not need to know the cost of a job in advance. The tenant that has used the least CPU time runs next,
 //! and an idle tenant earns no credit.
 //!
-//! A tenant's agents each have at most one job, and are served in rounds. An agent skips one round for each
-//! full time slice that its previous job took, as in deficit round robin (Shreedhar and Varghese, 1995).
+//! A tenant's agents each have at most two jobs, one from their actor and one from `Scheduler::run`.
+//! They are served in rounds. An agent skips one round for each full time slice that its previous job took,
+//! as in deficit round robin (Shreedhar and Varghese, 1995).
 //!
 //! Jobs cannot be interrupted, so neither the large jobs nor one tenant's small jobs may occupy all slots.
 //! The operating system shares the cores with the thread of the remaining slot.

@@ -116,9 +116,28 @@ async fn a_full_send_buffer_blocks_only_its_partition_until_it_drains_or_the_job
     assert_eq!(long_deadline.await, Ok(true));
 }
 
+fn action_of(agent: &str) -> Action {
+    Action { agent: agent.to_owned(), ..Action::default() }
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_calls_of_one_agent_do_not_delay_another_agent() {
+    let (_scope, scheduler) = start();
+    let [busy, quiet] = ["busy", "quiet"].map(action_of);
+    let started = Arc::new(AtomicUsize::new(0));
+    let calls = [&busy; 20].into_iter().chain([&quiet]).map(|action| {
+        let started = started.clone();
+        scheduler.run(KeyedId::NONE, action, move || started.fetch_add(1, Ordering::Relaxed))
+    });
+
+    let positions = futures::future::join_all(calls).await;
+    assert_eq!(positions[20], Some(1));
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_panic_fails_only_its_own_job() {
     let (_scope, scheduler) = start();
-    let calls = (0..8).map(|number| scheduler.run(KeyedId::NONE, 0, move || assert!(number % 2 == 0)));
+    let actions = ["a", "b", "c", "d", "e", "f", "g", "h"].map(action_of);
+    let calls = (0..8).map(|number| scheduler.run(KeyedId::NONE, &actions[number], move || assert!(number % 2 == 0)));
     assert_eq!(futures::future::join_all(calls).await, [Some(()), None].repeat(4));
 }
