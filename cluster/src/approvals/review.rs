@@ -27,7 +27,7 @@ use nethical_protocol::size::{PageBudget, encoded_bytes};
 
 use crate::approvals::messages::{ApprovalsRequestV1, ResolveApprovalRequestV1};
 use crate::approvals::{Approvals, leader, user_message};
-use crate::audit::reader::details::{describe_sources, read_all};
+use crate::audit::reader::details::{describe_sources, read_one};
 use crate::audit::reader::entry::recorded;
 use crate::audit::reader::summary;
 use crate::decide::actor::grants::target_digests;
@@ -328,7 +328,7 @@ async fn approval_view(
     }
     describe_sources(&approvals.reader, Vec::from_iter(view.source.as_mut())).await;
     if let Some(word) = view.decided_in
-        && let Some(answer) = read_all(&approvals.reader, vec![word]).await.remove(&word)
+        && let Some(answer) = read_one(&approvals.reader, word).await
     {
         view.decided_at_ns = Some(answer.leaf.now_ns);
         if let Some(BodyV1::Word(words)) = answer.body.body() {

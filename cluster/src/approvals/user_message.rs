@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use futures::StreamExt;
 use serde_json::Value;
 
 use nethical_analysis::detect::redact::OMITTED;
@@ -49,11 +50,11 @@ pub(super) async fn find(reader: &Arc<AuditReader>, id: DecisionId, approval: &A
         record.leaf.leaf_index == id.leaf_index || (was_read && is_same_user)
     });
 
-    let mut bodies = open_body::open_all(reader, &records).await.into_iter();
-    let BodyV1::Decision { action, .. } = bodies.next()?.body()? else { return None };
+    let mut bodies = open_body::open_each(reader, &records);
+    let BodyV1::Decision { action, .. } = bodies.next().await?.body()? else { return None };
     let is_self_reported = action.is_self_reported;
     let omitted = format!("[{OMITTED}]");
-    for opened in bodies {
+    while let Some(opened) = bodies.next().await {
         let BodyV1::Decision { action, .. } = opened.body()? else { return None };
         if action.is_self_reported != is_self_reported {
             continue;

@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::{StreamExt, stream};
+
 use nethical_audit::filter::Filter;
 use nethical_audit_store::body::BodyV1;
 use nethical_env::timeout;
@@ -37,17 +39,17 @@ pub(super) struct Mentions {
 
 /// Searches for `name`, whose keyed id as an agent or a person is `subject`.
 pub(super) async fn search(erasure: &Erasure, tenant: &Tenant, subject: KeyedId, name: &str) -> Mentions {
-    let read = async {
-        let filter = Filter { tenant: Some(tenant.id), ..Filter::default() };
-        let records = query::newest(&erasure.reader, filter, TEXT_BODIES_MAX).await;
-        let opened = open_body::open_all(&erasure.reader, &records).await;
-        (records, opened)
-    };
-    let (records, opened) = timeout(&*erasure.env.clock, TIMEOUT, read).await.unwrap_or_default();
+    timeout(&*erasure.env.clock, TIMEOUT, count(erasure, tenant, subject, name)).await.unwrap_or_default()
+}
+
+async fn count(erasure: &Erasure, tenant: &Tenant, subject: KeyedId, name: &str) -> Mentions {
+    let filter = Filter { tenant: Some(tenant.id), ..Filter::default() };
+    let records = query::newest(&erasure.reader, filter, TEXT_BODIES_MAX).await;
 
     let word = name.to_lowercase();
     let mut mentions = Mentions::default();
-    for (record, opened) in records.iter().zip(opened) {
+    let mut bodies = stream::iter(&records).zip(open_body::open_each(&erasure.reader, &records));
+    while let Some((record, opened)) = bodies.next().await {
         let (Some(body), Some((_, _, agent))) = (opened.body(), record.leaf.event.agent()) else { continue };
         mentions.searched += 1;
         let mut is_user = false;

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
 use futures::future::join_all;
 
 use nethical_audit::leaf::LeafV1;
@@ -21,8 +22,7 @@ use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, NodeId};
 use nethical_protocol::limits::{HOLDS_MAX, HOLDS_PAGE_MAX};
 
 use crate::audit::reader::StoredRecord;
-use crate::audit::reader::open_body::Opened;
-use crate::audit::reader::open_body::open_all;
+use crate::audit::reader::open_body::{Opened, open_each};
 use crate::control::change::submit_change_as;
 use crate::control::messages::AwaitingRequestV1;
 use crate::holds::Holds;
@@ -219,10 +219,11 @@ async fn hold_views(holds: &Arc<Holds>, view: &ControlView, held: &[HeldAgentV1]
     let records: Vec<Option<StoredRecord>> = join_all(records).await;
     let times: Vec<Option<u64>> = records.iter().map(|found| Some(found.as_ref()?.leaf.now_ns)).collect();
     let found: Vec<StoredRecord> = records.into_iter().flatten().collect();
-    let mut opened = open_all(&holds.reader, &found).await.into_iter();
+    let mut opened = open_each(&holds.reader, &found);
     let tenant_name = view.tenant_names();
-    let shown = |(held, since_ns): (&HeldAgentV1, Option<u64>)| {
-        let body = since_ns.and_then(|_| opened.next());
+    let mut views = Vec::with_capacity(held.len());
+    for (held, since_ns) in held.iter().zip(times) {
+        let body = if since_ns.is_some() { opened.next().await } else { None };
         let action = match &body {
             Some(Opened::Body(BodyV1::Decision { action, .. })) => Some(action),
             _ => None,
@@ -230,12 +231,12 @@ async fn hold_views(holds: &Arc<Holds>, view: &ControlView, held: &[HeldAgentV1]
         let offender = held.offender.as_ref().zip(view.tenant_of(held.key.tenant).ok());
         let scope = offender.map(|(offender, tenant)| offenders::scope_of(&tenant, offender, action));
         let of_agent = of_agent(held, tenant_name(held.key.tenant), since_ns, body);
-        match scope {
+        views.push(match scope {
             Some(scope) => ActiveHoldView { scope, automatic: true, ..of_agent },
             None => of_agent,
-        }
-    };
-    held.iter().zip(times).map(shown).collect()
+        });
+    }
+    views
 }
 
 async fn record(holds: &Holds, id: DecisionId) -> Option<StoredRecord> {

@@ -28,8 +28,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;
 
-use crate::audit::reader::open_body::Opened;
-use crate::audit::reader::open_body::open_all;
+use crate::audit::reader::open_body::{Opened, open_each};
 use crate::audit::reader::query;
 use crate::control::sync;
 use crate::holds::Holds;
@@ -282,15 +281,17 @@ async fn names(holds: &Arc<Holds>, tenant: Option<&Tenant>, part: fn(&Action) ->
     let filter = Filter { tenant: tenant.map(|tenant| tenant.id), kind: Some(DECISION), ..Filter::default() };
     let read = async {
         let found = query::newest(&holds.reader, filter, READ_MAX).await;
-        open_all(&holds.reader, &found).await
+        let mut names = BTreeSet::new();
+        let mut bodies = open_each(&holds.reader, &found);
+        while let Some(opened) = bodies.next().await {
+            if let Opened::Body(BodyV1::Decision { action, .. }) = opened {
+                names.insert(part(&action).to_owned());
+            }
+        }
+        names.remove("");
+        names
     };
-    let opened = timeout(&*holds.env.clock, TIMEOUT, read).await.unwrap_or_default();
-    let bodies = opened.into_iter().filter_map(Opened::body);
-    let named = bodies.filter_map(|body| match body {
-        BodyV1::Decision { action, .. } => Some(part(&action).to_owned()),
-        _ => None,
-    });
-    named.filter(|name| !name.is_empty()).collect()
+    timeout(&*holds.env.clock, TIMEOUT, read).await.unwrap_or_default()
 }
 
 /// Returns a suffix for an error message that lists the known names most similar to `name`, or an

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use futures::StreamExt;
 use itertools::Itertools;
 use serde_json::{Value, json};
 
@@ -167,11 +168,12 @@ impl Notifications {
         found: &[Found],
     ) -> Result<Vec<Event>, DeliveryError> {
         let id = |found: &Found| self.topology.now().id_of(log.group, found.index);
-        let records = details::read_all(&self.reader, found.iter().map(id).dedup().collect()).await;
+        let ids = found.iter().map(id).dedup().collect();
+        let records: BTreeMap<_, _> = details::read_each(&self.reader, ids).collect().await;
         let view = self.rules.view();
         let referenced: Vec<_> =
             records.values().filter_map(|record| details::about(&view, &record.leaf)).sorted().dedup().collect();
-        let decisions = details::read_all(&self.reader, referenced).await;
+        let decisions: BTreeMap<_, _> = details::read_each(&self.reader, referenced).collect().await;
         let mut describer = RecordDescriber::new(&view, &self.reader.prepared.detectors);
         let write = |found: &Found| {
             let record = records.get(&id(found))?;

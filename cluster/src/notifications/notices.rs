@@ -117,7 +117,7 @@ async fn look(
     };
     let id = details::about(view, &leaf).unwrap_or(id);
     let record = match fact.key.contains(&KeyPart::User) {
-        true => details::read_all(reader, vec![id]).await.remove(&id),
+        true => details::read_one(reader, id).await,
         false => reader
             .surviving_leaf(id.log.group, id.leaf_index)
             .await?

@@ -29,6 +29,7 @@ use nethical_protocol::control::Redaction;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId};
+use nethical_protocol::limits::PAGE_CONTENT_BYTES_MAX;
 
 use crate::audit::reader::details::id_of;
 use crate::audit::reader::leaves_within;
@@ -83,7 +84,8 @@ pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> 
                     continue;
                 }
                 let stored = (at..).zip(&found.records).map(|(index, (_, stored))| (index, stored.as_slice()));
-                let opened = open_body::open(&policy.reader, *group, &stored.collect::<Vec<_>>()).await;
+                let stored: Vec<(u64, &[u8])> = stored.collect();
+                let opened = open_body::open_leading(&policy.reader, *group, &stored, PAGE_CONTENT_BYTES_MAX).await;
                 let records: Vec<Record> = found.records.iter().map(|(leaf, _)| leaf.to_vec()).zip(opened).collect();
                 let batch = replay_batch(&policy, page, records, time_left).await?;
                 page = batch.page;

@@ -198,7 +198,8 @@ async fn names(
         records.retain(|record| is_counted(&record.leaf.event, None));
         records.truncate(1);
     }
-    for (record, opened) in records.iter().zip(open_body::open_all(&quota.reader, &records).await) {
+    let mut bodies = stream::iter(&records).zip(open_body::open_each(&quota.reader, &records));
+    while let Some((record, opened)) = bodies.next().await {
         if let Some(BodyV1::Decision { action, .. }) = opened.body()
             && is_counted(&record.leaf.event, Some(&action))
         {

@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use futures::{StreamExt, stream};
+use futures::StreamExt;
+use futures::stream::{self, BoxStream};
 
 use nethical_analysis::detect::Detectors;
 use nethical_audit::leaf::{ChargeLeaf, DecisionLeaf, LeafEvent, LeafV1, NoticeLeaf};
@@ -74,18 +75,25 @@ pub fn about(view: &ControlView, leaf: &LeafV1) -> Option<DecisionId> {
     Some(view.id_of(GroupId(group), leaf_index))
 }
 
-/// Reads the given records and decrypts their bodies. Records that no replica can provide are
-/// omitted.
-pub async fn read_all(reader: &Arc<AuditReader>, ids: Vec<DecisionId>) -> BTreeMap<DecisionId, OpenRecord> {
-    let read = |id: DecisionId| read_stored(reader, id);
-    let found: Vec<Option<StoredRecord>> = stream::iter(ids).map(read).buffered(READS_AT_ONCE).collect().await;
-    let found: Vec<StoredRecord> = found.into_iter().flatten().collect();
-    let bodies = open_body::open_all(reader, &found).await;
-    by_id(found, bodies)
+/// Yields the given records with their decrypted bodies, and keeps one page of them in memory. Records
+/// that no replica can provide are omitted.
+pub fn read_each(reader: &Arc<AuditReader>, ids: Vec<DecisionId>) -> BoxStream<'_, (DecisionId, OpenRecord)> {
+    let pages = stream::unfold(ids, move |mut unread| async move {
+        if unread.is_empty() {
+            return None;
+        }
+        let page = read_page(reader, &mut unread).await;
+        Some((stream::iter(page), unread))
+    });
+    pages.flatten().boxed()
 }
 
-/// Like [`read_all`], but reads only the leading records that fit on a page, and removes their ids
-/// from `ids`. It removes at least one.
+/// Reads one record and decrypts its body. Returns `None` if no replica can provide the record.
+pub async fn read_one(reader: &Arc<AuditReader>, id: DecisionId) -> Option<OpenRecord> {
+    read_each(reader, vec![id]).next().await.map(|(_, record)| record)
+}
+
+/// Reads the leading records that fit on a page, and removes their ids from `ids`. It removes at least one.
 async fn read_page(reader: &Arc<AuditReader>, ids: &mut Vec<DecisionId>) -> BTreeMap<DecisionId, OpenRecord> {
     let mut budget = PageBudget::new(PAGE_CONTENT_BYTES_MAX);
     let mut found: Vec<StoredRecord> = Vec::new();
@@ -147,18 +155,15 @@ pub async fn decisions_of(
     found
 }
 
-/// Adds the summary to each source whose record is readable. It keeps one page of records in memory.
+/// Adds the summary to each source whose record is readable.
 pub async fn describe_sources(reader: &Arc<AuditReader>, sources: Vec<&mut TaintSource>) {
     let ids: BTreeSet<DecisionId> = sources.iter().map(|source| source.entry).collect();
-    let mut unread = Vec::from_iter(ids);
+    let detectors = reader.rules.view().detectors(&reader.prepared.detectors);
     let mut summaries: BTreeMap<DecisionId, ActionSummary> = BTreeMap::new();
-    while !unread.is_empty() {
-        // Box the future, so that it does not add to the size of every query's future.
-        let records = Box::pin(read_page(reader, &mut unread)).await;
-        let detectors = reader.rules.view().detectors(&reader.prepared.detectors);
-        summaries.extend(
-            records.into_iter().filter_map(|(id, record)| Some((id, summary::of(&detectors, &record.body.body()?)?))),
-        );
+    let mut records = read_each(reader, Vec::from_iter(ids));
+    while let Some((id, record)) = records.next().await {
+        let summary = record.body.body().and_then(|body| summary::of(&detectors, &body));
+        summaries.extend(summary.map(|summary| (id, summary)));
     }
     for source in sources {
         source.summary = summaries.get(&source.entry).cloned();

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use futures::stream::FuturesUnordered;
+use futures::stream::{self, BoxStream, FuturesUnordered};
 
 use nethical_audit::body;
 use nethical_audit::leaf::LeafV1;
@@ -97,7 +97,7 @@ pub async fn open(reader: &Arc<AuditReader>, group: GroupId, records: &[(u64, &[
 
 /// Like [`open`], but requests no more bodies once it has received more than `bytes_max`. The
 /// results then cover only the leading records.
-async fn open_leading(
+pub async fn open_leading(
     reader: &Arc<AuditReader>,
     group: GroupId,
     records: &[(u64, &[u8])],
@@ -138,31 +138,36 @@ async fn open_leading(
     opened
 }
 
-/// Decrypts the bodies of records from any number of groups, through the leader of each group. The
-/// results are in the order of `found`.
-pub async fn open_all(reader: &Arc<AuditReader>, found: &[StoredRecord]) -> Vec<Opened> {
-    open_groups(reader, found, None).await
+/// Yields one result per record, in the order of `found`. It keeps one page of bodies in memory, and
+/// decrypts the next page only on demand.
+pub fn open_each<'a>(reader: &'a Arc<AuditReader>, found: &'a [StoredRecord]) -> BoxStream<'a, Opened> {
+    let pages = stream::unfold(found, move |left| async move {
+        if left.is_empty() {
+            return None;
+        }
+        let page = open_page(reader, left).await;
+        let rest = &left[page.len()..];
+        Some((stream::iter(page), rest))
+    });
+    pages.flatten().boxed()
 }
 
-/// Like [`open_all`], but returns only the leading bodies that fit on a page, and at least one.
-/// Bodies are compressed, so their stored size does not bound the memory that they need.
+/// Decrypts the bodies of records from any number of groups, through the leader of each group. Returns
+/// only the leading bodies that fit on a page, and at least one. Bodies are compressed, so their stored
+/// size does not bound the memory that they need.
 pub async fn open_page(reader: &Arc<AuditReader>, found: &[StoredRecord]) -> Vec<Opened> {
-    let mut opened = open_groups(reader, found, Some(PAGE_CONTENT_BYTES_MAX)).await;
+    let mut opened = open_groups(reader, found).await;
     opened.truncate(page_len_by(&opened, PAGE_CONTENT_BYTES_MAX, Opened::content_bytes));
     opened
 }
 
-/// Divides `bytes_max` among the groups by their number of records. Each group can exceed its share
+/// Divides a page among the groups by their number of records. Each group can exceed its share
 /// by one response. The results end before the first record that was not decrypted.
-async fn open_groups(reader: &Arc<AuditReader>, found: &[StoredRecord], bytes_max: Option<usize>) -> Vec<Opened> {
+async fn open_groups(reader: &Arc<AuditReader>, found: &[StoredRecord]) -> Vec<Opened> {
     let mut by_group: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
     (0..found.len()).for_each(|at| by_group.entry(GroupId(found[at].leaf.group)).or_default().push(at));
-    let asked = by_group.into_iter().map(|(group, mut positions)| async move {
-        // A page is decrypted in its own order, because its end may be cut off.
-        if bytes_max.is_none() {
-            positions.sort_by_key(|at| found[*at].leaf.leaf_index);
-        }
-        let share = bytes_max.map_or(usize::MAX, |bytes| bytes / found.len() * positions.len());
+    let asked = by_group.into_iter().map(|(group, positions)| async move {
+        let share = PAGE_CONTENT_BYTES_MAX / found.len() * positions.len();
         let records: Vec<(u64, &[u8])> =
             positions.iter().map(|at| (found[*at].leaf.leaf_index, found[*at].stored.as_slice())).collect();
         let opened = open_leading(reader, group, &records, share).await;

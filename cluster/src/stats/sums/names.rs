@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
 use itertools::Itertools;
 
 use nethical_analysis::names::canonical;
@@ -118,7 +119,10 @@ impl Names {
             let unnamed =
                 all.filter(|(key, group)| names.unknown(key, group).filter(|id| sought.insert(*id)).count() > 0);
             let wanted = unnamed.filter_map(|(_, group)| group.examples.get(attempt).copied()).unique().collect();
-            details::read_all(&stats.reader, wanted).await.values().for_each(|record| names.learn(view, record));
+            let mut records = details::read_each(&stats.reader, wanted);
+            while let Some((_, record)) = records.next().await {
+                names.learn(view, &record);
+            }
         }
         names
     }
