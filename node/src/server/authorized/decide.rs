@@ -42,6 +42,13 @@ struct SubBatch {
     slots: Vec<(usize, String, String)>,
 }
 
+impl SubBatch {
+    /// Returns one failed answer per action, each with the same error.
+    fn failed(&self, mode: Mode, problem: &Problem) -> Vec<Answer> {
+        self.slots.iter().map(|(_, request_id, _)| Answer::failed(mode, request_id.clone(), problem.clone())).collect()
+    }
+}
+
 impl Authorized {
     /// Requests a decision for each item.
     pub async fn decide(&self, items: Vec<Item>, deadline: Duration) -> Vec<ItemAnswer> {
@@ -89,7 +96,11 @@ impl Authorized {
             }
         }
         let passed: Vec<Vec<Answer>> = if let Some(shed) = permit.as_ref().err() {
-            split.iter_mut().map(|((_, mode), own)| failed(std::mem::take(&mut own.actions), *mode, shed)).collect()
+            // No permit covers this batch, so keep only its ids during the delay. They are about as large
+            // as the request's body, which the listener counts.
+            split.values_mut().for_each(|own| own.actions = Vec::new());
+            self.admission.clock.sleep(response_time_min(total - answers.len(), total, deadline)).await;
+            split.iter().map(|((_, mode), own)| own.failed(*mode, shed)).collect()
         } else {
             let passed = split.iter_mut().map(|((tenant, mode), own)| self.pass(tenant, *mode, own, deadline));
             join_all(passed.collect::<Vec<_>>()).await
@@ -119,11 +130,11 @@ impl Authorized {
             }
         }
         permute(&mut answers, positions);
-        let delay = response_time_min(&answers, deadline).saturating_sub(batch.elapsed());
+        let rejected = answers.iter().filter(|answer| answer.verdict().1 == Err(Code::Overloaded)).count();
+        let delay = response_time_min(rejected, total, deadline).saturating_sub(batch.elapsed());
         batch.finish(answers.iter().map(Answer::verdict));
 
-        drop(permit);
-        if !delay.is_zero() {
+        if permit.is_ok() && !delay.is_zero() {
             self.admission.clock.sleep(delay).await;
         }
         answers
@@ -205,7 +216,7 @@ impl Authorized {
         };
         let problem = Problem::new(if mode == Mode::DryRun { Code::NoQuorum } else { Code::OutcomeUnknown }, detail);
         tracing::error!(%problem, actions = own.slots.len(), "failed to get decisions from the cluster");
-        own.slots.iter().map(|(_, request_id, _)| Answer::failed(mode, request_id.clone(), problem.clone())).collect()
+        own.failed(mode, &problem)
     }
 
     /// Submits the actions that the tenant's rate allows within half of the deadline, and rejects the rest.
@@ -249,9 +260,8 @@ impl Authorized {
 
 /// Returns the minimum response time, which is proportional to the share of `overloaded` answers. Without
 /// it, a client that retries at once would keep the runtime busy with parsing and rejecting its actions.
-fn response_time_min(answers: &[Answer], deadline: Duration) -> Duration {
-    let rejected = answers.iter().filter(|answer| answer.verdict().1 == Err(Code::Overloaded)).count();
-    REJECTION_DELAY.min(deadline / 2) * rejected as u32 / answers.len().max(1) as u32
+fn response_time_min(rejected: usize, total: usize, deadline: Duration) -> Duration {
+    REJECTION_DELAY.min(deadline / 2) * rejected as u32 / total.max(1) as u32
 }
 
 /// Returns one failed answer per action, each with the same error.

@@ -7,6 +7,7 @@ use nethical_protocol::api::{EntryQuery, GetPolicy, GetReceipt, ListEntries, Pla
 use nethical_protocol::control::{HoldScope, HoldSpec, TenantSpec};
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::decision::dry_run::DryRunAnswer;
+use nethical_protocol::limits::BATCHED_ACTIONS_MAX;
 use nethical_protocol::settings::privacy::{EPSILON_UNIT, EXPORT_SUBJECT};
 
 use super::*;
@@ -281,6 +282,18 @@ async fn a_rejection_is_delayed_within_its_deadline_and_a_decision_is_not() {
         let elapsed_ms = api.admission.clock.now().as_millis();
         assert!(expected_ms.contains(&elapsed_ms), "{elapsed_ms} ms");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rejected_batch_counts_against_the_memory_limit_while_it_is_delayed() {
+    let api = Scripted::deciding(vec![Err(Problem::new(Code::Overloaded, "full")); 2]).as_caller("gateway.airline");
+    let is_pool_unused = || api.admission.admit_batch(&api.caller, BATCHED_ACTIONS_MAX).is_ok();
+    let mut rejection = Box::pin(api.decide(vec![Ok(action("a")), Ok(action("b"))], deadline(None)));
+
+    assert!(tokio::time::timeout(Duration::from_millis(100), &mut rejection).await.is_err());
+    assert!(!is_pool_unused());
+    rejection.await;
+    assert!(is_pool_unused());
 }
 
 #[tokio::test(start_paused = true)]
