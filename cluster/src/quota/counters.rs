@@ -140,7 +140,7 @@ fn unused(spec: &LimitSpec) -> LimitUsage {
 
 /// Reconstructs from a recorded decision or charge the attributes that select a limit's counter,
 /// such as the agent and the tool. Returns `None` for any other event. The audit leaf does not
-/// contain the user, so the user is set only if `action` is given.
+/// show whether its user was verified, so the user is set only if `action` is given.
 pub fn subject_of(tenant: &Tenant, event: &LeafEvent, action: Option<&Action>) -> Option<Subject<'static>> {
     let [session, cohort, tool, region] = match event {
         LeafEvent::Decision(leaf) => [leaf.session, leaf.cohort, leaf.tool, leaf.region],
@@ -188,6 +188,7 @@ async fn names(
         [KeyPart::Agent] => (of_tenant, 1),
         [KeyPart::Session] => (Filter { session: key, ..of_tenant }, 1),
         [KeyPart::Tool] if limit.only_tool().is_none() => (Filter { tool: key, ..of_tenant }, 1),
+        [KeyPart::User] => (Filter { user: key, ..of_tenant }, SEARCHED_MAX),
         _ => (of_tenant, SEARCHED_MAX),
     };
     let mut records = query::newest(&quota.reader, filter, count).await;

@@ -125,6 +125,20 @@ fn business_rules_and_limits_affect_only_the_customer_who_breaks_them() {
 }
 
 #[test]
+fn limit_usage_names_a_user_who_has_not_acted_recently() {
+    let shop = Shop::new(Cluster::start_one_node());
+    shop.run("limit set shop refunds --lifetime 3 --key user --tool refund");
+    assert_eq!(shop.decide(&call("ben", "refund", json!({ "amount": 5 })))["verdict"], "allow");
+    let others = Vec::from_iter((0..300).map(|number| call(&format!("user{number}"), "search", json!({}))));
+    let batch = json!({ "actions": others, "options": { "deadline_ms": 30_000 } });
+    let response = shop.post(&shop.0.token(), "/v1/decisions:batch", &batch);
+    assert_eq!(response["answers"][299]["decision"]["verdict"], "allow", "{response}");
+
+    let usage = shop.0.get(1, "/v1/limits/usage?tenant=shop").expect("the usage");
+    assert_eq!(usage[0]["key"]["user"], "ben", "{usage}");
+}
+
+#[test]
 fn a_hold_on_a_user_stops_all_their_sessions_even_if_unverified() {
     let shop = Shop::new(Cluster::start_one_node());
     let key = shop.key("bot --role agent --agent support");
