@@ -86,6 +86,8 @@ class Nethical:
         self.ttl_s = ttl_s
         #: Set when the cluster has responded that this API key is not permitted to report costs.
         self.costs_refused = threading.Event()
+        #: Set once this client or one of its copies has opened a scope with a user or a session.
+        self._uses_scopes = threading.Event()
         self._supported_obligations = frozenset(supported_obligations)
         # The node's deadline is 90% of the attempt timeout, so that it responds before the client tries another node.
         self._node_wait_ms = max(int(attempt * 900), 1)
@@ -116,13 +118,26 @@ class Nethical:
 
         A nested scope inherits omitted values, but not the session or facts of a different user. Raises
         `Misconfigured` for a malformed value, including `user=None`.
+
+        Once a client has opened a scope with a user or a session, its calls outside any scope raise `Misconfigured`.
         """
+        if user is not ... or session:
+            self._uses_scopes.set()
         with entered(current().nested(user, session, facts, delegated)), failing_closed(fail_closed):
             yield
 
     def _session(self, scope: Scope) -> str | None:
         """Return a scope's session. Users never share the client's default session."""
         return scope.session or (None if scope.user else self.session)
+
+    def _check_scope(self, session: str | None) -> None:
+        """Raise `Misconfigured` if a call appears to have lost its scope. `session` is the call's own."""
+        scope = current()
+        if self._uses_scopes.is_set() and not (scope.is_open or scope.user or session or self.session):
+            raise Misconfigured(
+                "this call is outside any scope, although the client uses scopes: in a thread pool, submit "
+                "`contextvars.copy_context().run`; for work without a user, open `scope(session=…)`"
+            )
 
     @property
     def aio(self) -> AsyncNethical:
@@ -142,6 +157,7 @@ class Nethical:
         `Unavailable` if no node returns a decision in time, and `Refused` if the cluster rejects the
         request itself.
         """
+        self._check_scope(options.get("session"))
         own: Options = {}
         if self.agent:
             own["agent"] = self.agent
@@ -207,6 +223,7 @@ class Nethical:
         return self._observed(source, content, session, {"from": "user" if user else "external"})
 
     def _observed(self, source: str, content: Any, session: str | None, more: Mapping[str, Any]) -> Decision:
+        self._check_scope(session)
         about = ({"tenant": self.tenant} if self.tenant else {}) | {
             "agent_id": self.name(), "source": source, "session": session or self._session(current()) or "", **more,
         }  # fmt: skip

@@ -38,6 +38,8 @@ class Scope:
     delegated: bool = False
     #: True if calls need a decision even if their client fails open.
     fail_closed: bool = False
+    #: True inside a scope that the application opened, and false if only adapters have set attributes.
+    is_open: bool = False
 
     @property
     def user_id(self) -> str | None:
@@ -49,7 +51,7 @@ class Scope:
         if session is not None and not (session and isinstance(session, str)):
             raise Misconfigured(f"the session is {session!r}: pass the conversation's id as a non-empty string")
 
-        inner = replace(self, delegated=self.delegated or delegated)
+        inner = replace(self, delegated=self.delegated or delegated, is_open=True)
         # `None` usually means that a lookup failed, so it must not select the enclosing scope's user.
         if not isinstance(user, EllipsisType):
             inner = replace(inner, user=_checked_user(user))

@@ -75,7 +75,7 @@ def test_an_escalated_call_never_fails_open() -> None:
             guard.decide("cancel")
         with guard.scope(user="mia"), pytest.raises(Unavailable):
             guard.decide("cancel")
-        assert guard.decide("cancel").failed_open
+        assert guard.decide("cancel", session="nightly job").failed_open
 
 
 def fails_open(guard: Nethical, user: str, tool: str) -> bool:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
 from fake import FakeNode, allows
 
 from nethical import Misconfigured
+from nethical.scope import changed
 
 
 def test_decisions_and_observations_name_the_user_and_session() -> None:
@@ -20,10 +22,26 @@ def test_decisions_and_observations_name_the_user_and_session() -> None:
             tool("A-17")
             guard.observe("prompt", "hello", user=True)
             asyncio.run(guard.aio.decide("refund"))
-        guard.decide("outside")
+        node.guard().decide("outside")
     *inside, outside = node.requests
     assert [(request["context"]["user"], request["session"]) for request in inside] == [("mia", "s")] * 4
     assert not outside.keys() & {"context", "session"}
+
+
+def test_a_call_that_has_lost_its_scope_fails_instead_of_running_without_its_user() -> None:
+    with FakeNode(allows) as node, ThreadPoolExecutor() as pool:
+        guard = node.guard()
+        cancel = guard.for_agent("clerk").tool(lambda: "done")
+        with guard.scope(user="eve", session="s"):
+            for call in (cancel, lambda: guard.observe("page", "text")):
+                with pytest.raises(Misconfigured, match="copy_context"):
+                    pool.submit(call).result()
+            assert not node.requests
+            assert pool.submit(contextvars.copy_context().run, cancel).result() == "done"
+        with guard.scope(session="nightly job"):
+            assert cancel() == "done"
+        with changed(session="thread id from an adapter"), pytest.raises(Misconfigured):
+            cancel()
 
 
 def test_an_action_keeps_its_context_and_gets_no_attributes_of_another_user() -> None:

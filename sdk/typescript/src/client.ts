@@ -7,7 +7,7 @@ import { FailOpen } from "./fail-open.js";
 import { connection, type Connection } from "./profile.js";
 import { action, announced, checkName, isData, newId, plain, replaced, reserve, resultContext } from "./request.js";
 import type { Call, Options } from "./request.js";
-import { childScope, failingClosed, inScope, nested, withScope, type Scope } from "./scope.js";
+import { childScope, currentScope, failingClosed, inScope, nested, withScope, type Scope } from "./scope.js";
 
 declare const process: { env: Record<string, string | undefined> };
 
@@ -78,7 +78,7 @@ export class Nethical {
   readonly agent: string | undefined;
   readonly ttlSeconds: number;
   /** The state that the client shares with its copies. */
-  shared = { areCostsRefused: false, fallback: new FailOpen() };
+  shared = { areCostsRefused: false, usesScopes: false, fallback: new FailOpen() };
   readonly #tenant: string | undefined;
   readonly #cluster: Cluster;
   readonly #settings: Settings;
@@ -108,13 +108,26 @@ export class Nethical {
    *
    * The scope applies to every call that `code` starts, through any client, tool or adapter. A nested scope inherits
    * the fields that it omits, unless it is for a different user. Throws `Misconfigured` for a malformed field.
+   *
+   * Once a client has opened a scope with a user or a session, its calls outside any scope throw `Misconfigured`.
    */
   scope<R>(scope: Scope, code: () => R): R {
     if (!scope || typeof scope !== "object" || typeof code !== "function") {
       throw new Misconfigured("expected an object and a function: call guard.scope({ user, session }, () => …)");
     }
     for (const name of Object.keys(scope)) checkName("scope field", name, ["user", "session", "facts", "failClosed"]);
-    return inScope(childScope(scope), code);
+    if (scope.user || scope.session) this.shared.usesScopes = true;
+    return inScope({ ...childScope(scope), isOpen: true }, code);
+  }
+
+  /** Adds the current scope to a request. Throws `Misconfigured` if the request appears to have lost its scope. */
+  async #scoped(request: Json): Promise<Json> {
+    const { isOpen, user } = currentScope();
+    if (this.shared.usesScopes && !(isOpen || user || request.session || this.#settings.session)) {
+      const remedy = "open the scope inside the queued job or callback; for work without a user, pass { session }";
+      throw new Misconfigured(`this call is outside any scope, although the client uses scopes: ${remedy}`);
+    }
+    return withScope(request, this.#settings.session);
   }
 
   /** Returns the agent's name. Throws `Misconfigured` if no agent is configured. */
@@ -132,7 +145,7 @@ export class Nethical {
     const request = action(this.#tenant, name, args, { ...options, agent: options.agent ?? this.agent });
     // The node's deadline is 90% of the attempt timeout, so that it responds before the client tries another node.
     request.options = { deadline_ms: Math.max(1, Math.floor(this.#cluster.attemptMs * 0.9)) };
-    const decision = await this.#decided("/v1/decisions", await withScope(request, this.#settings.session));
+    const decision = await this.#decided("/v1/decisions", await this.#scoped(request));
     const waitMs = this.#settings.approvalWaitMs ?? 0;
     return decision.approval && waitMs > 0 ? this.waitForApproval(decision, waitMs) : checked(decision);
   }
@@ -251,7 +264,7 @@ export class Nethical {
     const about = { tenant: this.#tenant, agent_id: this.name(), source, from: user ? "user" : "external" };
     const sent = plain(content, "content") ?? "";
     const request = { ...about, session, context, request_id: newId(), content: sent };
-    const decision = checked(await this.#decided("/v1/observations", await withScope(request, this.#settings.session)));
+    const decision = checked(await this.#decided("/v1/observations", await this.#scoped(request)));
     if (decision.answer.transform === undefined) return content;
     if (canReplace && isData(content) && "content" in decision.args) {
       const { notice } = decision.answer.transform as Json;

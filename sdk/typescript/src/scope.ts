@@ -27,6 +27,8 @@ export interface Scope {
 
 /** A scope, with the fields that only the SDK sets. */
 export interface ActiveScope extends Scope {
+  /** True inside a scope that the application opened. */
+  isOpen?: boolean;
   /** The framework's name for the agent that is acting. */
   subAgent?: string | undefined;
   /** The framework's id for the enclosing conversation, and the id of its user. */

@@ -72,7 +72,7 @@ test("an escalated call never fails open", async (t) => {
   const cancel = () => guard.scope({ user: "mia" }, () => guard.authorize("cancel"));
   await assert.rejects(guard.scope({ failClosed: true }, cancel), Unavailable);
   await assert.rejects(cancel(), Unavailable);
-  assert.ok((await guard.authorize("cancel")).failedOpen);
+  assert.ok((await guard.authorize("cancel", {}, { session: "nightly job" })).failedOpen);
 });
 
 function recover(t, node, ...script) {

@@ -35,6 +35,16 @@ scopes("concurrent scopes are independent", async (guard, sent) => {
   assert.deepEqual(sent().sort(), [[undefined, "default", undefined], ...expected]);
 });
 
+test("a call that has lost its scope fails instead of running without its user", async (t) => {
+  const node = await fakeNode(t, allows);
+  const guard = node.guard();
+  const cancel = guard.forAgent("clerk").tool("cancel", () => "done");
+  const queue = guard.scope(MIA, () => [() => cancel({}), () => guard.observe("page", "text")]);
+  for (const job of queue) await assert.rejects(job, /outside any scope/);
+  assert.deepEqual(node.requests, []);
+  assert.equal(await guard.scope({ session: "nightly job" }, queue[0]), "done");
+});
+
 scopes("a nested scope inherits unless it is for another user", async (guard, sent) => {
   const verified = { id: "mia", verified: true };
   await guard.scope(MIA, async () => {
