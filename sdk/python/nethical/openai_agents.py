@@ -67,7 +67,7 @@ def govern(client: Client, agent: Any, observe: bool, ungoverned: frozenset[str]
     """Add guardrails to the tools and MCP servers of an agent and of all agents that it can hand off to.
 
     Raises `Misconfigured` for a tool that guardrails cannot intercept, such as a hosted tool, unless it is
-    listed in `ungoverned`.
+    listed in `ungoverned`, and for an agent that is already governed for another tenant.
     """
     if not client.agent and isinstance(agent, Agent):
         # A later turn may start at the target of a handoff, which must keep the agent id that it already has.
@@ -89,7 +89,10 @@ def govern(client: Client, agent: Any, observe: bool, ungoverned: frozenset[str]
         if id(one) in seen:
             continue
         seen.add(id(one))
-        one.input_guardrails = _Marked(one.input_guardrails, client, observe)
+        marked = one.input_guardrails
+        if isinstance(marked, _Marked) and marked.agent is one and not client.has_same_tenant(marked.client):
+            raise Misconfigured(f"agent {one.name!r} is guarded for another tenant: create one agent for each tenant")
+        one.input_guardrails = _Marked(one, client, observe)
         for tool in one.tools:
             if isinstance(tool, FunctionTool):
                 _guard(tool, before, after)
@@ -348,9 +351,9 @@ def _rejection(error: NethicalError) -> ToolGuardrailFunctionOutput:
 class _Marked(list[Any]):
     """An input guardrail list that marks its agent as governed. Unlike an attribute, it is inherited by clones."""
 
-    def __init__(self, guardrails: list[Any], client: Client, observe: bool) -> None:
-        super().__init__(guardrails)
-        self.client, self.observe = client, observe
+    def __init__(self, agent: Any, client: Client, observe: bool) -> None:
+        super().__init__(agent.input_guardrails)
+        self.agent, self.client, self.observe = agent, client, observe
 
 
 def _model(agent: Any, run_config: Any) -> Any:

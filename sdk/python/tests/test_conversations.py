@@ -20,6 +20,7 @@ from mcp import Client
 from mcp.server.mcpserver import MCPServer
 from scripted import Chat, custom_graph, openai_agent
 
+from nethical import Misconfigured
 from nethical.langgraph_runs import _tracker
 
 HISTORY = [{"role": role, "content": text} for role, text in [("user", "old"), ("assistant", "ok"), ("user", "new")]]
@@ -187,6 +188,17 @@ def test_a_nested_run_for_another_user_does_not_inherit_the_trace_group(node: Fa
         asyncio.run(agents.Runner.run(guard.openai(openai_agent("chief", ask)), "hi"))
     outer, inner = (call.get("session") for call in node.tool_calls)
     assert outer == "chat-1" != inner
+
+
+def test_an_agent_cannot_be_moved_to_another_tenant_but_its_clone_can(node: FakeNode) -> None:
+    agent = node.guard(tenant="shop").openai(openai_agent("clerk", look))
+    with pytest.raises(Misconfigured, match="another tenant"):
+        node.guard(tenant="bank").openai(agent)
+    clone = node.guard(tenant="bank").openai(agent.clone())
+
+    for one in (agent, clone):
+        asyncio.run(agents.Runner.run(one, "hi"))
+    assert [call["tenant"] for call in node.tool_calls] == ["shop", "bank"]
 
 
 @pytest.mark.parametrize("setting", ["tenant", "key"])

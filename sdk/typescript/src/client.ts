@@ -103,6 +103,11 @@ export class Nethical {
     return Object.assign(new Nethical({ ...this.#settings, agent }, this.#cluster), { shared: this.shared });
   }
 
+  /** Returns true if another client names the same tenant or, if neither names one, has the same API key. */
+  hasSameTenant(other: Nethical): boolean {
+    return (this.#tenant ?? this.#settings.key) === (other.#tenant ?? other.#settings.key);
+  }
+
   /**
    * Runs `code` for one user and conversation, and returns its result.
    *

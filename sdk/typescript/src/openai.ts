@@ -22,6 +22,8 @@ const running = new WeakMap<object, Decision>();
 const originals = new WeakMap<object, Model>();
 /** The original members of each governed tool, and the name of the agent that it belongs to. */
 const governedTools = new WeakMap<Tool, { original: Tool; owner: string | undefined }>();
+/** The client that each agent, tool and MCP server was last governed with. */
+const clients = new WeakMap<object, Nethical>();
 /** The wrappers of the agents' own guardrails, so that none is wrapped twice. */
 const nestedGuardrails = new WeakSet<AgentGuardrail>();
 /** The contexts of runs that started in this process. Any other run may have been restored from a `RunState`. */
@@ -101,10 +103,11 @@ export function governAgent<A extends Agent>(
   const gate = new ToolGate(guard, onPause);
   const before = toolGuardrail("tool_input", (call) => asked(guard, gate, call));
   const after = toolGuardrail("tool_output", (call) => read(guard, call, observe));
-  const hooks = { gate, before, after };
+  const hooks = { guard, gate, before, after };
 
   const waiting: Agent[] = [agent];
   for (const one of waiting) {
+    for (const part of [one, ...one.mcpServers]) assignTenant(part, guard);
     if (isObject(one.model)) one.model = governed(guard, one.model, { subAgent: one.name });
     else if (!areNamesHandled) warnOfName(one);
 
@@ -124,6 +127,14 @@ export function governAgent<A extends Agent>(
     waiting.push(...targets.filter((target) => !waiting.includes(target)));
   }
   return agent;
+}
+
+/** Throws `Misconfigured` if `part` is governed for another tenant, whose policy would silently stop applying. */
+function assignTenant(part: { name: string }, guard: Nethical): void {
+  if (clients.get(part)?.hasSameTenant(guard) === false) {
+    throw new Misconfigured(`${part.name} is governed for another tenant: create agents and tools for each tenant`);
+  }
+  clients.set(part, guard);
 }
 
 /** Returns the scope of a call. Its session defaults to the trace's group id, which exists only if tracing is on. */
@@ -162,6 +173,7 @@ function nestedGuardrail(guardrail: AgentGuardrail): AgentGuardrail {
 }
 
 interface ToolHooks {
+  guard: Nethical;
   gate: ToolGate;
   before: Guardrail;
   after: Guardrail;
@@ -178,6 +190,7 @@ function governTool(given: Tool, agent: string, hooks: ToolHooks): Tool {
     if ("on" in given) owner = undefined;
     else tool = Object.create(Object.getPrototypeOf(given), Object.getOwnPropertyDescriptors(given));
   }
+  assignTenant(tool, hooks.guard);
   governedTools.set(tool, { original, owner });
 
   const hasOwnCondition = original.needsApproval.length > 0;

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { governAgent } from "../dist/index.js";
 import { ai, langchain, openai } from "./agents.js";
 import { allows, answers, denies, escalates, fakeNode } from "./fake.js";
 
@@ -225,3 +226,13 @@ for (const [orders, expected] of [["a", "4.1.6"], ["a,a", undefined]]) {
     assert.match(history.at(-2).content, /may already have run/);
   });
 }
+
+conversation("openai: neither an agent nor its tool can be moved to another tenant", async (shop) => {
+  const { Agent, tool } = await import("@openai/agents");
+  const parameters = { type: "object", properties: {}, required: [], additionalProperties: false };
+  const tools = [tool({ name: "refund", description: "Refunds", parameters, execute: shop.refund })];
+  const agent = governAgent(shop.guard, new Agent({ name: "clerk", model: {}, tools }));
+  const bank = shop.node.guard({ tenant: "bank" });
+  assert.throws(() => governAgent(bank, agent), /clerk is governed for another tenant/);
+  assert.throws(() => governAgent(bank, new Agent({ name: "clerk", model: {}, tools })), /refund is governed/);
+});
