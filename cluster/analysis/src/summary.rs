@@ -11,7 +11,7 @@ use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::api::{ActionAmount, ActionSummary, ActionTarget, ActionTargetKind as Kind};
 use nethical_protocol::text::reveal_invisible;
 
-use crate::amounts::Micros;
+use crate::amounts::{self, AmountHint, Micros};
 use crate::detect::Detectors;
 use crate::detect::redact::{ending, excerpt, is_cut};
 use crate::walk::Walk;
@@ -23,6 +23,8 @@ pub const LOCATION_ARGUMENTS: [&str; 4] = ["url", "uri", "path", "file_path"];
 
 /// Maximum number of targets in a summary.
 const TARGETS_MAX: usize = 4;
+/// Maximum number of targets that are facts.
+const FACTS_MAX: usize = 2;
 /// Maximum length of a target or a tool's name, in characters.
 const CHARS_MAX: usize = 100;
 
@@ -80,14 +82,39 @@ pub fn summarize(detectors: &Detectors, action: &Action, recorded: Recorded<'_>)
         summary.incomplete |= has_more_arguments;
     }
 
-    summary.targets_omitted = (omitted + targets.len().saturating_sub(TARGETS_MAX)) as u64;
-    for (kind, value) in targets.into_iter().take(TARGETS_MAX) {
+    // The agent chooses the arguments, so they must not displace the facts.
+    let mut facts = monetary_facts(action);
+    summary.amounts_omitted += facts.len().saturating_sub(FACTS_MAX) as u64;
+    facts.truncate(FACTS_MAX);
+    let room = TARGETS_MAX - facts.len();
+
+    summary.targets_omitted = (omitted + targets.len().saturating_sub(room)) as u64;
+    for (kind, value) in targets.into_iter().take(room) {
         // Shortening could cut through personal data, which could then no longer be masked.
         let value = if fits(&value) { value } else { masked(detectors, kind, &value) };
         summary.targets.push(ActionTarget { kind, value });
     }
+    summary.targets.extend(facts.into_iter().map(|value| ActionTarget { kind: Kind::Argument, value }));
     summary.text = line(detectors, &summary);
     summary
+}
+
+/// Returns the application's facts that are amounts of money, as `facts.name=value`. A tool often takes
+/// only an id, and the amount that needs approval is a fact. Facts from an agent's own key are
+/// unverified, so they are left out.
+fn monetary_facts(action: &Action) -> Vec<String> {
+    if action.is_self_reported || action.kind == ActionKind::Observation {
+        return Vec::new();
+    }
+    let context = Value::of(&action.context_json);
+    let Some(Value::Map(facts)) = context.get("facts") else { return Vec::new() };
+    let monetary = facts.iter().filter_map(|(name, value)| {
+        let (Value::Number(text) | Value::Text(text)) = value else { return None };
+        let is_money = matches!(amounts::named(&names::canonical(name)), AmountHint::Money(_) | AmountHint::Perhaps);
+        let fact = format!("facts.{name}={text}");
+        (is_money && fits(&fact) && amounts::whole_in(text).is_some()).then_some(fact)
+    });
+    monetary.collect()
 }
 
 /// Masks the personal data in a summary's targets. Its text is always masked.

@@ -35,6 +35,17 @@ fn text(name: &str, args: impl ToString) -> String {
 }
 
 #[test]
+fn a_summary_shows_monetary_facts_unless_the_agent_supplied_them() {
+    let context_json = json!({ "facts": { "age": 41, "amount": 900, "owner": "ben", "price": "12.50" } }).to_string();
+    let refund = Action { context_json, ..call("refund", json!({ "order": "A7" })) };
+    assert_eq!(of(&refund).text, "refund: order=A7, facts.amount=900, facts.price=12.50");
+    let padded =
+        Action { args_json: json!({ "a": "x1", "b": "x2", "c": "x3", "d": "x4" }).to_string(), ..refund.clone() };
+    assert!(of(&padded).text.ends_with("facts.amount=900, facts.price=12.50 (+2 more targets)"), "{:?}", of(&padded));
+    assert_eq!(of(&Action { is_self_reported: true, ..refund }).text, "refund: order=A7");
+}
+
+#[test]
 fn a_summary_names_the_tool_the_amount_and_the_target() {
     for (name, args, expected) in [
         ("transfer", json!({ "amount": 1200, "currency": "eur", "to": IBAN }), "transfer 1,200.00 EUR to ****2957"),
