@@ -13,7 +13,7 @@ use nethical_protocol::error::{Code, Problem};
 
 use crate::decide::actor::Message;
 use crate::decide::actor::scan::PendingScan;
-use crate::decide::actor::waiting::{AgentPermit, QueuePermit};
+use crate::decide::actor::waiting::{AgentPermit, QueuePermit, session_name};
 use crate::decide::apply::AppliedEntry;
 use crate::decide::grounds::Grounds;
 use crate::rules::view::Tenant;
@@ -102,11 +102,6 @@ impl ActionRequest {
         drop(permits);
         let _ = reply.send(ActorReply::Short(Box::new(ReturnedAction { demands, tenant, action, scan })));
     }
-}
-
-/// Returns the name of an action's session, which is its user if it has no session id.
-pub fn session_name(action: &Action) -> &str {
-    if action.session.is_empty() { &action.user } else { &action.session }
 }
 
 /// A drop guard around an [`ActionRequest`].

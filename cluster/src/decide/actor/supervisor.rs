@@ -127,8 +127,10 @@ mod tests {
 
     fn send(actor: &ActorRef<Message>, pending: &Pending, name: &str) -> oneshot::Receiver<ActorReply> {
         let tenant = Tenant { spec: TenantSpec::named("t"), keys: TenantKeys::new(&[7; 32]), id: KeyedId([1; 16]) };
-        let permits =
-            (QueuePermits::default().enter(tenant.id).expect("capacity"), pending.enter("").expect("capacity"));
+        let permits = (
+            QueuePermits::default().enter(tenant.id).expect("capacity"),
+            pending.enter(&Arc::default()).expect("capacity"),
+        );
         let action = Arc::new(Action { name: name.into(), ..Action::default() });
         let tenant = Arc::new(tenant);
         let (reply, answer) = oneshot::channel();

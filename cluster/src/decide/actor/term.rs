@@ -31,7 +31,7 @@ use crate::decide::actor::content::request_key;
 use crate::decide::actor::dry_runs::DryRuns;
 use crate::decide::actor::lease_requests::Fetches;
 use crate::decide::actor::repeated_denials::RepeatCounts;
-use crate::decide::actor::request::{ActionRequest, ActorReply, Envelope, session_name};
+use crate::decide::actor::request::{ActionRequest, ActorReply, Envelope};
 use crate::decide::actor::scan::PendingScan;
 use crate::decide::actor::waiting::{Pending, QueuePermits};
 use crate::decide::actor::{AgentActor, supervisor};
@@ -234,7 +234,7 @@ impl LeaderState {
         }
         let active = actors.get_mut(&key).expect("inserted just now");
         active.used = now;
-        let permits = (self.waiting.enter(tenant.id)?, active.pending.enter(session_name(&action))?);
+        let permits = (self.waiting.enter(tenant.id)?, active.pending.enter(&action)?);
         let (reply, answer) = oneshot::channel();
         let span = StageSpan::begin(&action.request_id);
         // The actor refuses an expired request without evaluating it.

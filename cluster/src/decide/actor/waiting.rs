@@ -1,4 +1,4 @@
-//! Permits that bound the number of requests queued at a leader. Each agent and session has a fixed
+//! Permits that bound the number of requests queued at a leader. Each agent, user and session has a fixed
 //! number of permits. Tenants get fair shares of the partition's permits
 //! ([`nethical_ledger::share`]), so that one overloading tenant cannot starve the others.
 
@@ -8,9 +8,14 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use nethical_ledger::share::Shares;
+use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{AGENT_PENDING_MAX, SESSION_PENDING_MAX, WAITING_PER_GROUP_MAX};
+
+/// Maximum number of queued actions per verified user of an agent. It leaves half of the agent's
+/// permits for other users, however many sessions one user opens.
+const USER_PENDING_MAX: usize = AGENT_PENDING_MAX / 2;
 
 /// A partition's permits for queued tenant requests: actions, settlements and lease requests.
 #[derive(Clone, Default)]
@@ -55,6 +60,11 @@ impl Drop for QueuePermit {
     }
 }
 
+/// Returns the name of an action's session, which is its user if it has no session id.
+pub fn session_name(action: &Action) -> &str {
+    if action.session.is_empty() { &action.user } else { &action.session }
+}
+
 /// Counts an agent's pending actions.
 #[derive(Clone, Default)]
 pub struct Pending(Arc<Mutex<PendingCounts>>);
@@ -63,6 +73,8 @@ pub struct Pending(Arc<Mutex<PendingCounts>>);
 struct PendingCounts {
     total: usize,
     by_session: BTreeMap<String, usize>,
+    /// The counts of verified users.
+    by_user: BTreeMap<String, usize>,
 }
 
 impl Pending {
@@ -71,12 +83,14 @@ impl Pending {
         self.0.lock().total > 0
     }
 
-    /// Acquires a permit for an action in a session.
+    /// Acquires a permit for an action.
     ///
     /// # Errors
-    /// Returns `overloaded` at `SESSION_PENDING_MAX` pending actions in the session, or at
-    /// `AGENT_PENDING_MAX` in total.
-    pub fn enter(&self, session: &str) -> Result<AgentPermit, Problem> {
+    /// Returns `overloaded` at `SESSION_PENDING_MAX` pending actions in the action's session, at
+    /// `USER_PENDING_MAX` of its verified user, or at `AGENT_PENDING_MAX` in total.
+    pub fn enter(&self, action: &Arc<Action>) -> Result<AgentPermit, Problem> {
+        let session = session_name(action);
+        let user = action.verified_user();
         let mut counts = self.0.lock();
         let overloaded = |owner: &str, count: usize| {
             let detail = format!("this {owner} already has {count} actions waiting for a decision; try again later");
@@ -85,31 +99,41 @@ impl Pending {
         if counts.total >= AGENT_PENDING_MAX {
             return overloaded("agent", AGENT_PENDING_MAX);
         }
-        let of_session = counts.by_session.entry(session.to_owned()).or_default();
-        if *of_session >= SESSION_PENDING_MAX {
+        if counts.by_user.get(user) >= Some(&USER_PENDING_MAX) {
+            return overloaded("user", USER_PENDING_MAX);
+        }
+        if counts.by_session.get(session) >= Some(&SESSION_PENDING_MAX) {
             return overloaded(if session.is_empty() { "agent" } else { "session" }, SESSION_PENDING_MAX);
         }
 
-        *of_session += 1;
         counts.total += 1;
-        Ok(AgentPermit { pending: self.clone(), session: session.to_owned() })
+        *counts.by_session.entry(session.to_owned()).or_default() += 1;
+        if !user.is_empty() {
+            *counts.by_user.entry(user.to_owned()).or_default() += 1;
+        }
+        Ok(AgentPermit { pending: self.clone(), action: action.clone() })
     }
 }
 
 /// An agent's permit for one pending action. It is released when dropped.
 pub struct AgentPermit {
     pending: Pending,
-    session: String,
+    action: Arc<Action>,
 }
 
 impl Drop for AgentPermit {
     fn drop(&mut self) {
         let mut counts = self.pending.0.lock();
         counts.total -= 1;
-        match counts.by_session.get_mut(&self.session) {
-            Some(count) if *count > 1 => *count -= 1,
-            _ => drop(counts.by_session.remove(&self.session)),
-        }
+        decrement(&mut counts.by_session, session_name(&self.action));
+        decrement(&mut counts.by_user, self.action.verified_user());
+    }
+}
+
+fn decrement(counts: &mut BTreeMap<String, usize>, name: &str) {
+    match counts.get_mut(name) {
+        Some(count) if *count > 1 => *count -= 1,
+        _ => drop(counts.remove(name)),
     }
 }
 
@@ -132,11 +156,20 @@ mod tests {
     #[test]
     fn an_agents_permits_are_bounded_and_released_on_drop() {
         let pending = Pending::default();
-        let mut permits: Vec<AgentPermit> = std::iter::from_fn(|| pending.enter("flood").ok()).collect();
+        let enter = |user: &str, session: String| {
+            pending.enter(&Arc::new(Action { user: user.to_owned(), session, ..Action::default() })).ok()
+        };
+
+        let mut permits: Vec<AgentPermit> = std::iter::from_fn(|| enter("eve", "flood".to_owned())).collect();
         assert_eq!(permits.len(), SESSION_PENDING_MAX);
-        permits.extend((0..).map_while(|session: u32| pending.enter(&session.to_string()).ok()));
+        permits.extend((0..).map_while(|session: u32| enter("eve", format!("eve-{session}"))));
+        assert_eq!(permits.len(), USER_PENDING_MAX);
+        permits.extend((0..).map_while(|session: u32| enter("", session.to_string())));
         assert!(permits.len() == AGENT_PENDING_MAX && pending.is_busy());
+
         drop(permits);
-        assert!(!pending.is_busy() && pending.0.lock().by_session.is_empty());
+        assert!(!pending.is_busy());
+        let counts = pending.0.lock();
+        assert!(counts.by_session.is_empty() && counts.by_user.is_empty());
     }
 }
