@@ -410,8 +410,8 @@ fn reason_text(view: &ControlView, recorded: &DecisionLeaf, kind: u8, number: u6
         ),
         reason::APPROVAL_OPENED => return None,
         reason::APPROVALS_FULL => {
-            let detail = "there are too many approval requests; wait until some are resolved, and name the user or \
-                the session if the agent serves several people";
+            let detail = "there are too many approval requests; wait until some are resolved. Actions without a user or \
+                a session share one allowance, so name the user if there is one";
             ("approvals-full", detail.to_owned())
         }
         reason::APPROVED => ("approved", format!("the required approval was granted (audit record {number})")),
