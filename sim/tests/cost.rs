@@ -39,8 +39,8 @@ const COUNTED: [&str; 6] = ["allocations", "allocated bytes", "datagrams", "sync
 /// Maximum counts for each case, in the order of [`COUNTED`]. Lower a ceiling when its count drops.
 /// If you raise a ceiling, explain why in the commit message.
 const CEILINGS: [(Case, [f64; 6]); 3] = [
-    (Case::Decisions { batch: 1, calls: 1_000 }, [350.0, 97_000.0, 4.5, 3.2, 4_900.0, 2.2]),
-    (Case::Decisions { batch: 64, calls: 50 }, [112.0, 46_500.0, 1.25, 0.06, 3_950.0, 0.04]),
+    (Case::Decisions { batch: 1, calls: 1_000 }, [350.0, 97_000.0, 4.5, 3.2, 5_000.0, 2.2]),
+    (Case::Decisions { batch: 64, calls: 50 }, [120.0, 48_500.0, 1.3, 0.06, 4_400.0, 0.045]),
     (Case::Idle { seconds: 30 }, [2_900.0, 660_000.0, 122.0, 0.2, 120.0, 120.0]),
 ];
 
@@ -48,6 +48,8 @@ const CEILINGS: [(Case, [f64; 6]); 3] = [
 const AGENTS: usize = 64;
 /// Pause before each case, in which leadership stabilizes and background tasks finish earlier work.
 const SETTLE_PAUSE: Duration = Duration::from_secs(15);
+/// Pause after the last decision, so that the counts include the audit segments of all decisions.
+const SEGMENTS_PAUSE: Duration = Duration::from_millis(250);
 /// Additional pause before the idle case. During the pause, leaders add the earlier decisions to
 /// their hourly statistics. That work must not count as idle cost.
 const STATS_PAUSE: Duration = Duration::from_secs(30);
@@ -132,6 +134,7 @@ async fn measure(workload: &Workload, case: Case, rng: &mut ChaCha12Rng) -> [f64
             let actions = calls_of(workload, batch, calls, rng);
             let before = totals(fleet);
             decide(&leader.expect("the group has a leader"), actions).await;
+            fleet.clock().sleep(SEGMENTS_PAUSE).await;
             (before, (batch * calls) as f64)
         }
     };
