@@ -22,6 +22,7 @@ use crate::runtime::machine::MachineStatus;
 use crate::runtime::options::Options;
 use crate::runtime::topology::TopologyWatch;
 
+pub mod active_tenants;
 pub mod actor;
 pub mod agent_names;
 pub mod apply;

@@ -46,7 +46,7 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
-use nethical_cluster::route::active_tenants::ActiveTenants;
+use nethical_cluster::decide::active_tenants::ActiveTenants;
 use nethical_env::rate_limit::RateLimiter;
 use nethical_env::{Clock, block_in_place};
 use nethical_protocol::control::caller::{Caller, Permission, Role};
@@ -291,7 +291,7 @@ mod tests {
     use futures::FutureExt;
     use tokio::runtime::Handle;
 
-    use nethical_cluster::route::active_tenants::ACTIVE_FOR;
+    use nethical_cluster::decide::active_tenants::ACTIVE_FOR;
     use nethical_env::clock::RealClock;
 
     use super::*;
