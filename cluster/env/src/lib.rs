@@ -20,6 +20,7 @@ use nethical_protocol::probe::{self, Point};
 
 pub mod clock;
 pub mod courier;
+pub mod keyed_semaphore;
 pub mod rate_limit;
 pub mod sandbox;
 pub mod scope;

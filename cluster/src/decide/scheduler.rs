@@ -8,18 +8,18 @@
 //! Waking a thread costs about as much as evaluating a small action. A slot therefore runs several
 //! jobs of one tenant, for up to one [`TIME_SLICE`].
 
-use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::sync::{Notify, oneshot};
 
+use nethical_env::keyed_semaphore::KeyedSemaphore;
 use nethical_env::{BlockingPool, Clock, Scope, run_blocking};
 use nethical_protocol::action::Action;
 use nethical_protocol::ids::KeyedId;
@@ -105,8 +105,8 @@ impl SendBuffer {
 pub struct Scheduler {
     /// This is `None` once the node has stopped.
     queue: Mutex<Option<FairQueue>>,
-    /// One permit for each tenant and agent with an unfinished call of [`Scheduler::run`].
-    call_permits: Mutex<BTreeMap<(KeyedId, String), Weak<Semaphore>>>,
+    /// One permit for each tenant and agent, which a call of [`Scheduler::run`] holds.
+    call_permits: KeyedSemaphore<(KeyedId, String)>,
     dispatcher: Arc<Notify>,
     clock: Arc<dyn Clock>,
     pool: Arc<dyn BlockingPool>,
@@ -121,7 +121,7 @@ impl Scheduler {
     pub fn start(scope: &Scope, clock: Arc<dyn Clock>, pool: Arc<dyn BlockingPool>) -> Arc<Self> {
         let queue = Mutex::new(Some(FairQueue::new(pool.threads())));
         let scheduler =
-            Arc::new(Self { queue, call_permits: Mutex::default(), dispatcher: Arc::default(), clock, pool });
+            Arc::new(Self { queue, call_permits: KeyedSemaphore::new(1), dispatcher: Arc::default(), clock, pool });
         scope.spawn(Dispatcher(scheduler.clone()).run());
         scheduler
     }
@@ -147,25 +147,12 @@ impl Scheduler {
         action: &Action,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let _permit = self.call_semaphore(tenant, &action.agent).acquire_owned().await;
+        let _permit = self.call_permits.acquire((tenant, action.agent.clone())).await;
         let (sender, receiver) = oneshot::channel();
         let is_large = action.text_bytes() > SMALL_BYTES_MAX;
         let class = JobClass { tenant, is_large, send_buffer: None, previous_cpu_time: Duration::ZERO };
         self.submit(class, Box::new(Call { work: Some(work), result: None, sender }));
         receiver.await.ok()
-    }
-
-    fn call_semaphore(&self, tenant: KeyedId, agent: &str) -> Arc<Semaphore> {
-        let key = (tenant, agent.to_owned());
-        let mut semaphores = self.call_permits.lock();
-        if let Some(semaphore) = semaphores.get(&key).and_then(Weak::upgrade) {
-            return semaphore;
-        }
-
-        semaphores.retain(|_, semaphore| semaphore.strong_count() > 0);
-        let semaphore = Arc::new(Semaphore::new(1));
-        semaphores.insert(key, Arc::downgrade(&semaphore));
-        semaphore
     }
 
     fn with_queue<T>(&self, access: impl FnOnce(&mut FairQueue) -> T) -> Option<T> {

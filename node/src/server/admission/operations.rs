@@ -6,12 +6,13 @@
 //! node's queue, however many it sends. The listener's memory limit bounds the waiting requests.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use nethical_env::keyed_semaphore::KeyedSemaphore;
 use nethical_protocol::api::{
     ActivatePolicy, CheckPolicy, GetApproval, GetBackup, GetStatus, ListApprovals, Operation, PutPolicy, ReplayPolicy,
     RevokeKey, RollbackPolicy, Route, StorePolicy,
@@ -113,36 +114,21 @@ impl OperationLimiter {
 
 /// The permits for one class of operations.
 struct Pool {
-    per_tenant: usize,
-    /// A semaphore lives as long as its tenant has a running or waiting operation.
-    tenants: Mutex<BTreeMap<Arc<str>, Weak<Semaphore>>>,
+    tenants: KeyedSemaphore<Arc<str>>,
     node: Arc<Semaphore>,
 }
 
 impl Pool {
     fn new(per_tenant: usize) -> Self {
-        Self { per_tenant, tenants: Mutex::default(), node: Arc::new(Semaphore::new(per_tenant * BUSY_TENANTS_MAX)) }
+        Self { tenants: KeyedSemaphore::new(per_tenant), node: Arc::new(Semaphore::new(per_tenant * BUSY_TENANTS_MAX)) }
     }
 
     async fn acquire(&self, caller: &Caller) -> OperationPermit {
-        let tenant = self.semaphore_of(caller).acquire_owned().await.expect("the semaphore is never closed");
+        let tenant = self.tenants.acquire(holder_of(caller, None)).await;
         // The cluster's administrators do not wait behind tenants.
         let is_exempt = caller.tenant.is_none() && caller.role.may(Permission::Operate);
         let node = if is_exempt { None } else { self.node.clone().acquire_owned().await.ok() };
         OperationPermit { _tenant: tenant, _node: node }
-    }
-
-    fn semaphore_of(&self, caller: &Caller) -> Arc<Semaphore> {
-        let holder = holder_of(caller, None);
-        let mut tenants = self.tenants.lock();
-        if let Some(semaphore) = tenants.get(&holder).and_then(Weak::upgrade) {
-            return semaphore;
-        }
-
-        tenants.retain(|_, semaphore| semaphore.strong_count() > 0);
-        let semaphore = Arc::new(Semaphore::new(self.per_tenant));
-        tenants.insert(holder, Arc::downgrade(&semaphore));
-        semaphore
     }
 }
 
