@@ -353,6 +353,7 @@ fn env(
     )?);
     let blocking_pool = Arc::new(nethical_os::disk::RealBlockingPool::default());
     let evaluation_pool = Arc::new(nethical_os::disk::RealBlockingPool::new(worker_threads() + 1));
+    let low_priority_pool = Arc::new(nethical_os::disk::RealBlockingPool::with_low_priority(worker_threads()));
     let policy_sandbox = Arc::new(crate::policy_sandbox::new(clock.clone()));
     let backup = config.backup_location().map(|location| backup::open_stores(&location, &clock)).transpose()?;
     let scope = scope.clone();
@@ -372,6 +373,7 @@ fn env(
             directory,
             blocking_pool,
             evaluation_pool,
+            low_priority_pool,
             policy_sandbox,
             backup,
         },

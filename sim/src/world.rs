@@ -599,6 +599,7 @@ impl Fleet {
             backup: self.inner.backup.attach(node, &scope),
             blocking_pool: Arc::new(nethical_env::InlinePool),
             evaluation_pool: Arc::new(nethical_env::InlinePool),
+            low_priority_pool: Arc::new(nethical_env::InlinePool),
             policy_sandbox: Arc::new(nethical_env::sandbox::InlineSandbox(nethical_cluster::rules::validation::serve)),
         };
         (self.inner.sightings.watching(node, env), scope)

@@ -55,6 +55,8 @@ pub struct Env {
     /// Runs the evaluation of actions. This pool is separate from
     /// `blocking_pool`, so that decisions never wait for maintenance work.
     pub evaluation_pool: Arc<dyn BlockingPool>,
+    /// Like `evaluation_pool`, but its threads have a low priority in the operating system.
+    pub low_priority_pool: Arc<dyn BlockingPool>,
     /// The sandbox in which untrusted policy bundles are validated.
     pub policy_sandbox: Arc<dyn sandbox::Sandbox>,
     /// The object stores for the cluster's backup, if a backup is configured.

@@ -42,6 +42,18 @@ static READ_POOL: LazyLock<Runtime> = LazyLock::new(|| {
     builder.build().expect("a runtime without drivers needs no resources")
 });
 
+/// The nice value of the threads in [`LOW_PRIORITY_POOL`], relative to the process. On a busy core, such
+/// a thread gets about a tenth of the time of an ordinary one (see `sched(7)`).
+const LOW_PRIORITY_NICE: i32 = 10;
+
+/// The threads of [`RealBlockingPool::with_low_priority`]. They cannot be shared with other work, because
+/// an unprivileged thread cannot raise its priority again.
+static LOW_PRIORITY_POOL: LazyLock<Runtime> = LazyLock::new(|| {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.thread_name("nethical-low").on_thread_start(|| nethical_platform::lower_thread_priority(LOW_PRIORITY_NICE));
+    builder.build().expect("a runtime without drivers needs no resources")
+});
+
 /// Returns a builder for directories that only their owner can access.
 fn private() -> fs::DirBuilder {
     let mut builder = fs::DirBuilder::new();
@@ -156,13 +168,19 @@ pub struct DirectoryLock {
 pub struct RealBlockingPool {
     permits: Arc<Semaphore>,
     jobs_max: usize,
+    has_low_priority: bool,
 }
 
 impl RealBlockingPool {
     /// Creates a pool that runs at most `jobs_max` jobs at a time. Further jobs wait in arrival
     /// order.
     pub fn new(jobs_max: usize) -> Self {
-        Self { permits: Arc::new(Semaphore::new(jobs_max)), jobs_max }
+        Self { permits: Arc::new(Semaphore::new(jobs_max)), jobs_max, has_low_priority: false }
+    }
+
+    /// Like [`RealBlockingPool::new`], but the operating system prefers other threads to this pool's.
+    pub fn with_low_priority(jobs_max: usize) -> Self {
+        Self { has_low_priority: true, ..Self::new(jobs_max) }
     }
 }
 
@@ -179,6 +197,7 @@ impl nethical_env::BlockingPool for RealBlockingPool {
 
     fn run(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
         let permits = self.permits.clone();
+        let has_low_priority = self.has_low_priority;
         Box::pin(async move {
             let permit = permits.acquire_owned().await;
             // The job owns the permit, because it keeps running if the caller is cancelled.
@@ -188,7 +207,9 @@ impl nethical_env::BlockingPool for RealBlockingPool {
             };
             // A panic in `work` can be ignored here, because the caller detects that no result was
             // sent.
-            let _ = tokio::task::spawn_blocking(job).await;
+            let task =
+                if has_low_priority { LOW_PRIORITY_POOL.spawn_blocking(job) } else { tokio::task::spawn_blocking(job) };
+            let _ = task.await;
         })
     }
 }

@@ -75,6 +75,12 @@ pub fn disable_huge_pages() {
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
+/// Lowers the scheduling priority of the calling thread by `steps` of its nice value, if possible. This
+/// cannot be undone without privileges. Does nothing on macOS, where all threads share one nice value.
+pub fn lower_thread_priority(steps: i32) {
+    let _ = process::nice(steps);
+}
+
 /// Prevents core dumps of this process, and prevents other processes of the same user from reading
 /// its memory or environment. Does nothing on macOS.
 pub fn protect_memory() -> io::Result<()> {

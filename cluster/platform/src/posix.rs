@@ -35,6 +35,8 @@ pub fn is_listener_of(_: SocketAddrV4, _uid: u32) -> Option<bool> {
 
 pub fn disable_huge_pages() {}
 
+pub fn lower_thread_priority(_steps: i32) {}
+
 pub fn protect_memory() -> io::Result<()> {
     Ok(())
 }

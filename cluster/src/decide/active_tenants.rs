@@ -29,6 +29,11 @@ impl ActiveTenants {
         active[0].until = now + ACTIVE_FOR;
     }
 
+    /// Returns `true` if more than one tenant is active.
+    pub fn has_several(&self, now: Duration) -> bool {
+        self.0.lock().iter().all(|tenant| now < tenant.until)
+    }
+
     /// Returns `true` if a tenant other than `own` is active.
     pub fn has_other_than(&self, own: Option<&str>, now: Duration) -> bool {
         self.0.lock().iter().any(|tenant| now < tenant.until && own != Some(tenant.name.as_str()))

@@ -7,6 +7,11 @@
 //!
 //! Waking a thread costs about as much as evaluating a small action. A slot therefore runs several
 //! jobs of one tenant, for up to one [`TIME_SLICE`].
+//!
+//! Evaluation is only about a third of an action's cost. Replication and apply serve all tenants in FIFO
+//! order, so a backlog must not move on to them. While several tenants are active, the slots of a
+//! *backlogged* tenant therefore run on threads with a low priority. They get the CPU time that the later
+//! stages leave, which keeps the backlog in this queue without leaving a core idle.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -25,7 +30,8 @@ use nethical_protocol::action::Action;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::ENTRY_BYTES_MAX;
 
-use queue::{FairQueue, Slot};
+use crate::decide::active_tenants::ActiveTenants;
+use queue::{FairQueue, Slot, Usage};
 
 mod queue;
 #[cfg(test)]
@@ -49,6 +55,11 @@ pub trait Job: Send {
     /// Computes on a slot's thread. A job with several steps takes at least one, and returns once the
     /// monotonic time `until` has passed.
     fn run(&mut self, until: Duration);
+
+    /// Returns `true` if [`Job::run`] has left steps for which the job will be submitted again.
+    fn has_remaining_steps(&self) -> bool {
+        false
+    }
 
     /// Rejects the steps that have waited too long at the monotonic time `now`. Returns `true` if none
     /// is left. This must not call the scheduler.
@@ -101,6 +112,15 @@ impl SendBuffer {
     }
 }
 
+/// The threads on which the slots run.
+pub struct Pools {
+    /// The queue has one slot for each of these threads. There should be one more than the node has
+    /// cores, because one slot is reserved (see [`queue`]).
+    pub normal: Arc<dyn BlockingPool>,
+    /// The threads for backlogged tenants. There should be one per core.
+    pub low_priority: Arc<dyn BlockingPool>,
+}
+
 /// A handle to the fair queue of one node. Callers bound the number of their jobs.
 pub struct Scheduler {
     /// This is `None` once the node has stopped.
@@ -109,19 +129,24 @@ pub struct Scheduler {
     call_permits: KeyedSemaphore<(KeyedId, String)>,
     dispatcher: Arc<Notify>,
     clock: Arc<dyn Clock>,
-    pool: Arc<dyn BlockingPool>,
+    pools: Pools,
+    active_tenants: Arc<ActiveTenants>,
 }
 
 /// The jobs that ran in a slot, each with the argument for [`Job::finish`].
 type FinishedJobs = Vec<(Box<dyn Job>, Result<Duration, Panicked>)>;
 
 impl Scheduler {
-    /// Starts a queue with one slot for each of the pool's threads. The pool should have one more thread
-    /// than the node has cores, because one slot is reserved (see [`queue`]).
-    pub fn start(scope: &Scope, clock: Arc<dyn Clock>, pool: Arc<dyn BlockingPool>) -> Arc<Self> {
-        let queue = Mutex::new(Some(FairQueue::new(pool.threads())));
-        let scheduler =
-            Arc::new(Self { queue, call_permits: KeyedSemaphore::new(1), dispatcher: Arc::default(), clock, pool });
+    /// Starts an empty queue.
+    pub fn start(scope: &Scope, clock: Arc<dyn Clock>, pools: Pools, active_tenants: Arc<ActiveTenants>) -> Arc<Self> {
+        let scheduler = Arc::new(Self {
+            queue: Mutex::new(Some(FairQueue::new(pools.normal.threads()))),
+            call_permits: KeyedSemaphore::new(1),
+            dispatcher: Arc::default(),
+            clock,
+            pools,
+            active_tenants,
+        });
         scope.spawn(Dispatcher(scheduler.clone()).run());
         scheduler
     }
@@ -162,10 +187,13 @@ impl Scheduler {
     /// Runs one time slice on the pool, and then delivers its results.
     async fn occupy(self: Arc<Self>, slot: Slot, first: Box<dyn Job>) {
         let scheduler = self.clone();
-        let finished = run_blocking(&*self.pool, move || scheduler.run_time_slice(slot, first)).await;
+        let has_low_priority = slot.is_backlogged && self.active_tenants.has_several(self.clock.now());
+        let pool = if has_low_priority { &self.pools.low_priority } else { &self.pools.normal };
+        let finished = run_blocking(&**pool, move || scheduler.run_time_slice(slot, first)).await;
         let (jobs, cpu_time) = finished.unwrap_or_default();
 
-        self.with_queue(|queue| queue.release(slot, cpu_time));
+        let has_remaining_steps = jobs.iter().any(|(job, _)| job.has_remaining_steps());
+        self.with_queue(|queue| queue.release(slot, Usage { cpu_time, has_remaining_steps }));
         for (job, cpu_time) in jobs {
             job.finish(cpu_time);
         }

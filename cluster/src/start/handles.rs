@@ -30,11 +30,12 @@ use crate::cluster_keys::{self, ClusterKeys};
 use crate::configuration::{self, Configurations};
 use crate::control::{self, ControlClient};
 use crate::decide::LeaderContext;
+use crate::decide::active_tenants::ActiveTenants;
 use crate::decide::agent_names::AgentNames;
 use crate::decide::external::ExternalDetector;
 use crate::decide::keys::Keys;
 use crate::decide::ring_keys::KekStore;
-use crate::decide::scheduler::Scheduler;
+use crate::decide::scheduler::{Pools, Scheduler};
 use crate::erasure::{self, Erasure};
 use crate::holds::{self, Holds};
 use crate::membership::{self, Membership};
@@ -153,7 +154,9 @@ impl NodeHandles {
         let options = Arc::new(options);
         let keyring = LiveKeyring::new(keyring);
         let agent_names = Arc::new(AgentNames::new(env.kv.clone()));
-        let scheduler = Scheduler::start(&env.scope, env.clock.clone(), env.evaluation_pool.clone());
+        let active_tenants = Arc::<ActiveTenants>::default();
+        let pools = Pools { normal: env.evaluation_pool.clone(), low_priority: env.low_priority_pool.clone() };
+        let scheduler = Scheduler::start(&env.scope, env.clock.clone(), pools, active_tenants.clone());
         let clock_monitor = Arc::new(ClockMonitor::new(options.clock_jump_max_s));
         let machine = Arc::<MachineStatus>::default();
         let index_cache = IndexCache::new(INDEX_CACHE_BYTES_MAX);
@@ -202,7 +205,7 @@ impl NodeHandles {
             tenants = Tenants { uses: env, topology, rules, replicas, control, reader, agents; }
             splits = Splits { uses: env, topology, agent_names, replicas, control; defaults: copies, progress; }
             router = Router { uses: env, options, topology, prepared, rules, context, replicas, control, reader,
-                signer, proofs, quota; defaults: forwarded, active_tenants; }
+                signer, proofs, quota, active_tenants; defaults: forwarded; }
             stats = Stats { uses: env, options, topology, rpc, rules, replicas, reader,
                 segment_writer, agents; defaults: sla, refusals, refusals_checked; }
             admission = AdmissionState { uses: env, topology, rpc; defaults: bans; }

@@ -100,6 +100,10 @@ impl Job for EvaluationJob {
         }
     }
 
+    fn has_remaining_steps(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     fn expire(&mut self, now: Duration) -> bool {
         self.waiting.retain_mut(|envelope| !envelope.reject_if_expired(now));
         // The actor has stopped with its term, so finishing the job rejects the rest for an immediate retry.

@@ -8,8 +8,12 @@
 //! They are served in rounds. An agent skips one round for each full time slice that its previous job took,
 //! as in deficit round robin (Shreedhar and Varghese, 1995).
 //!
-//! Jobs cannot be interrupted, so neither the large jobs nor one tenant's small jobs may occupy all slots.
-//! The operating system shares the cores with the thread of the remaining slot.
+//! A tenant is *backlogged* once it has used [`BURST_CPU_TIME_MAX`] without running out of work. This
+//! resembles the distinction between new and old flows in FQ-CoDel (RFC 8290, section 4.2).
+//!
+//! Jobs cannot be interrupted. Therefore, neither the large jobs, nor the jobs of backlogged tenants, nor one
+//! tenant's small jobs may occupy all slots. The operating system shares the cores with the thread of the
+//! remaining slot.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,11 +23,23 @@ use nethical_protocol::ids::KeyedId;
 
 use super::{Job, JobClass, SendBuffer, TIME_SLICE};
 
+/// The CPU time that a tenant can use continuously before it is backlogged.
+const BURST_CPU_TIME_MAX: Duration = Duration::from_millis(20);
+
 /// An occupied slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Slot {
     pub tenant: KeyedId,
     pub is_large: bool,
+    pub is_backlogged: bool,
+}
+
+/// The result of a time slice.
+#[derive(Clone, Copy)]
+pub(super) struct Usage {
+    pub cpu_time: Duration,
+    /// Whether one of its jobs will be submitted again.
+    pub has_remaining_steps: bool,
 }
 
 /// The waiting jobs and the occupied slots.
@@ -39,6 +55,8 @@ pub(super) struct FairQueue {
 struct TenantQueue {
     /// The virtual time at which the tenant's next time slice starts.
     start_tag: Duration,
+    /// The CPU time that the tenant has used since it last ran out of work.
+    burst_cpu_time: Duration,
     round: u128,
     arrivals: u64,
     /// No subqueue is empty.
@@ -88,7 +106,7 @@ impl FairQueue {
             return None;
         }
         let runnable = self.tenants.iter().filter_map(|(id, tenant)| {
-            let index = tenant.next_subqueue(|is_large| self.may_occupy(Slot { tenant: *id, is_large }))?;
+            let index = tenant.next_subqueue(|is_large| self.may_occupy(tenant.slot(*id, is_large)))?;
             Some((tenant.start_tag, *id, index))
         });
         let (start_tag, id, index) = runnable.min()?;
@@ -97,15 +115,20 @@ impl FairQueue {
         let tenant = self.tenants.get_mut(&id)?;
         // A tenant earns no credit while a full send buffer blocks it.
         tenant.start_tag = self.virtual_time;
-        let slot = Slot { tenant: id, is_large: tenant.subqueues[index].is_large };
+        let slot = tenant.slot(id, tenant.subqueues[index].is_large);
         let job = tenant.pop(index)?;
         self.occupied.push(slot);
         Some((slot, job))
     }
 
     fn may_occupy(&self, slot: Slot) -> bool {
-        let similar = self.occupied.iter().filter(|other| if slot.is_large { other.is_large } else { **other == slot });
-        similar.count() + 1 < self.slots_max
+        let leaves_a_slot = |is_similar: &dyn Fn(&Slot) -> bool| {
+            self.occupied.iter().filter(|other| is_similar(other)).count() + 1 < self.slots_max
+        };
+        if slot.is_backlogged && !leaves_a_slot(&|other| other.is_backlogged) {
+            return false;
+        }
+        leaves_a_slot(&|other| other.is_large == slot.is_large && (slot.is_large || other.tenant == slot.tenant))
     }
 
     /// Removes the next job for a slot that is already occupied.
@@ -116,16 +139,20 @@ impl FairQueue {
     }
 
     /// Frees a slot, and charges its tenant.
-    pub(super) fn release(&mut self, slot: Slot, cpu_time: Duration) {
+    pub(super) fn release(&mut self, slot: Slot, usage: Usage) {
         if let Some(index) = self.occupied.iter().position(|other| *other == slot) {
             self.occupied.swap_remove(index);
         }
-        self.tenants.entry(slot.tenant).or_default().start_tag += cpu_time;
+        let tenant = self.tenants.entry(slot.tenant).or_default();
+        tenant.start_tag += usage.cpu_time;
+        let has_work = usage.has_remaining_steps || !tenant.subqueues.is_empty();
+        tenant.burst_cpu_time = if has_work { tenant.burst_cpu_time + usage.cpu_time } else { Duration::ZERO };
 
         // An idle tenant is remembered only while it is ahead of tenants that compete with it.
         let is_busy = !self.occupied.is_empty() || self.has_jobs();
         self.tenants.retain(|id, tenant| {
             !tenant.subqueues.is_empty()
+                || !tenant.burst_cpu_time.is_zero()
                 || is_busy && tenant.start_tag > self.virtual_time
                 || self.occupied.iter().any(|slot| slot.tenant == *id)
         });
@@ -134,19 +161,26 @@ impl FairQueue {
     /// Calls [`Job::expire`] on every job, and removes and returns those without remaining work.
     pub(super) fn expire(&mut self, now: Duration) -> Vec<Box<dyn Job>> {
         let mut expired = Vec::new();
-        for tenant in self.tenants.values_mut() {
+        for (id, tenant) in &mut self.tenants {
             for Subqueue { jobs, .. } in &mut tenant.subqueues {
                 let positions: Vec<_> =
                     jobs.iter_mut().filter_map(|(position, job)| job.expire(now).then_some(*position)).collect();
                 expired.extend(positions.iter().filter_map(|position| jobs.remove(position)));
             }
             tenant.subqueues.retain(|subqueue| !subqueue.jobs.is_empty());
+            if tenant.subqueues.is_empty() && !self.occupied.iter().any(|slot| slot.tenant == *id) {
+                tenant.burst_cpu_time = Duration::ZERO;
+            }
         }
         expired
     }
 }
 
 impl TenantQueue {
+    fn slot(&self, tenant: KeyedId, is_large: bool) -> Slot {
+        Slot { tenant, is_large, is_backlogged: self.burst_cpu_time >= BURST_CPU_TIME_MAX }
+    }
+
     /// Returns the index of the subqueue with the first runnable job. `has_slot` is called with `is_large`.
     fn next_subqueue(&self, has_slot: impl Fn(bool) -> bool) -> Option<usize> {
         let runnable = self.subqueues.iter().enumerate().filter(|(_, subqueue)| {

@@ -46,7 +46,7 @@ fn push(queue: &mut FairQueue, count: usize, class: impl Fn() -> JobClass) {
 fn serve(queue: &mut FairQueue) -> u8 {
     let (slot, job) = queue.acquire().expect("a runnable job");
     let tenant = slot.tenant.0[0];
-    queue.release(slot, MS * tenant.into());
+    queue.release(slot, Usage { cpu_time: MS * tenant.into(), has_remaining_steps: false });
     job.finish(Ok(MS));
     tenant
 }
@@ -91,10 +91,84 @@ fn neither_large_jobs_nor_one_tenants_small_jobs_occupy_all_slots() {
     }
 }
 
+#[test]
+fn backlogged_tenants_leave_a_slot_for_others() {
+    let mut queue = FairQueue::new(3);
+    for tenant in [8, 9] {
+        push(&mut queue, 20, || class(tenant));
+    }
+    for _ in 0..10 {
+        serve(&mut queue);
+    }
+    assert_eq!(std::iter::from_fn(|| queue.acquire()).count(), 2);
+
+    push(&mut queue, 1, || class(3));
+    assert_eq!(serve(&mut queue), 3);
+}
+
+#[test]
+fn one_agent_is_backlogged_until_its_job_has_no_steps_left() {
+    let mut queue = FairQueue::new(3);
+    let is_backlogged = [true, true, false, false].map(|has_remaining_steps| {
+        push(&mut queue, 1, || class(1));
+        let (slot, _) = queue.acquire().expect("a runnable job");
+        queue.release(slot, Usage { cpu_time: 10 * MS, has_remaining_steps });
+        slot.is_backlogged
+    });
+    assert_eq!(is_backlogged, [false, false, true, false]);
+}
+
 fn start() -> (Scope, Arc<Scheduler>) {
     let scope = Scope::new([1; 32]);
-    let scheduler = Scheduler::start(&scope, Arc::new(RealClock::new()), Arc::new(InlinePool));
+    let pools = Pools { normal: Arc::new(InlinePool), low_priority: Arc::new(InlinePool) };
+    let scheduler = Scheduler::start(&scope, Arc::new(RealClock::new()), pools, Arc::default());
     (scope, scheduler)
+}
+
+/// An [`InlinePool`] that counts its time slices.
+#[derive(Default)]
+struct CountingPool(AtomicUsize);
+
+impl BlockingPool for CountingPool {
+    fn run(&self, work: Box<dyn FnOnce() + Send>) -> futures::future::BoxFuture<'static, ()> {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        InlinePool.run(work)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_long_burst_beside_another_tenant_gets_a_low_priority() {
+    // A job is charged `CHARGE_MIN`, so 400 jobs take 20 ms.
+    for (tenants, jobs, expected) in [(&["a", "b"][..], 1_000, true), (&["a", "b"], 300, false), (&["a"], 1_000, false)]
+    {
+        let scope = Scope::new([1; 32]);
+        let low_priority = Arc::<CountingPool>::default();
+        let pools = Pools { normal: Arc::new(InlinePool), low_priority: low_priority.clone() };
+        let scheduler = Scheduler::start(&scope, Arc::new(FrozenClock), pools, Arc::default());
+        tenants.iter().for_each(|tenant| scheduler.active_tenants.mark(tenant, Duration::ZERO));
+
+        let (jobs, finished): (Vec<_>, Vec<_>) = (0..jobs).map(|_| job(Duration::MAX)).unzip();
+        jobs.into_iter().for_each(|job| scheduler.submit(class(1), job));
+        futures::future::join_all(finished).await;
+        assert_eq!(low_priority.0.load(Ordering::Relaxed) > 0, expected, "{tenants:?}");
+    }
+}
+
+/// A clock on which computing takes no time.
+struct FrozenClock;
+
+impl Clock for FrozenClock {
+    fn now(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn wall_ns(&self) -> u64 {
+        0
+    }
+
+    fn sleep(&self, _: Duration) -> futures::future::BoxFuture<'static, ()> {
+        std::future::pending().boxed()
+    }
 }
 
 #[tokio::test(start_paused = true)]
