@@ -1,8 +1,8 @@
 //! The propose stage: batches a partition's commands into Raft entries, and pipelines the entries.
 //!
-//! An idle batcher sends a command immediately. A busy batcher fills the next entry while the
+//! A batcher with little load sends a command immediately. A busy batcher fills the next entry while the
 //! previous entry is in flight. On links with a long round trip it waits only briefly, so that
-//! batching does not cost a second round trip. Each batcher belongs to one leadership term. It
+//! batching does not cost a second round trip (see [`pacing`]). Each batcher belongs to one leadership term. It
 //! writes a timestamp (the *log time*) into each entry, but makes no decisions.
 //!
 //! Holds (kill switches), answers to approval requests and configuration changes use a separate
@@ -30,7 +30,7 @@ use nethical_raft::group::{Group, ProposeError};
 use nethical_raft::types::Reply;
 
 use crate::decide::apply::AppliedEntry;
-use crate::decide::propose::pacing::Pacing;
+use crate::decide::propose::pacing::{Pacing, Urgency};
 use crate::decide::propose::queue::Queue;
 use crate::decide::scheduler::SendBuffer;
 use crate::runtime::log_time::LogTimeStamper;
@@ -40,11 +40,9 @@ mod queue;
 
 /// An entry with this many commands is worth sending even while another entry is in flight.
 const FILL_COMMANDS: u64 = 64;
-/// An entry that has this many commands stops waiting for more. At this size, the fixed cost of
-/// replicating the entry is only a tenth of the cost of processing its commands.
-const GATHER_COMMANDS: usize = 32;
-/// Maximum time that an entry waits for more commands.
-const GATHER_TIME_MAX: Duration = Duration::from_millis(5);
+/// An entry with this many commands does not linger. At this size, the fixed cost of replicating the
+/// entry is only about a tenth of the cost of processing its commands.
+const LINGER_COMMANDS: usize = 32;
 /// Capacity of the priority queue, which carries administrative and partition-internal commands.
 const ADMIN_COMMANDS_QUEUED_MAX: usize = 1_024;
 
@@ -105,7 +103,6 @@ impl Proposer {
             clock,
             send_buffer: send_buffer.clone(),
             pacing: Pacing::default(),
-            had_company: false,
             carried: None,
         };
         scope.spawn(batcher.run());
@@ -142,8 +139,6 @@ struct Batcher {
     clock: Arc<dyn Clock>,
     send_buffer: Arc<SendBuffer>,
     pacing: Pacing,
-    /// Whether the previous entry contained more than one command.
-    had_company: bool,
     /// A command that did not fit into the previous entry and is carried over to the next.
     carried: Option<Proposal>,
 }
@@ -159,15 +154,14 @@ impl Batcher {
         let mut closed = false;
         loop {
             self.fill(&mut batch);
-            let delay = self.pacing.delay(flights.len(), batch.is_worth_sending(), self.clock.now());
+            let delay = self.pacing.delay(flights.len(), batch.urgency(), self.clock.now());
             let delay = delay.filter(|_| !batch.commands.is_empty());
             if delay == Some(Duration::ZERO) {
-                self.gather(&mut batch).await;
                 let flight = self.send(std::mem::take(&mut batch)).await;
                 flights.push_back(flight);
                 continue;
             }
-            if closed && flights.is_empty() {
+            if closed && flights.is_empty() && batch.commands.is_empty() {
                 return;
             }
             let timer = OptionFuture::from(delay.map(|delay| self.clock.sleep(delay)));
@@ -175,7 +169,7 @@ impl Batcher {
                 biased;
                 Some((result, dones, sent)) = flights.next() => {
                     if result.is_ok() {
-                        self.pacing.record_committed(sent, self.clock.now());
+                        self.pacing.record_committed(sent, dones.len(), self.clock.now());
                     }
                     complete(result, dones);
                 }
@@ -186,24 +180,6 @@ impl Batcher {
                 },
             }
         }
-    }
-
-    /// Yields to the node's other tasks for as long as they keep adding commands to the batch
-    /// (group commit).
-    ///
-    /// Replicating an entry to three nodes costs as much as processing several commands, so fewer
-    /// and larger entries save work. A busy node accepts a little latency for that saving. On an
-    /// idle node, this function returns immediately.
-    async fn gather(&mut self, batch: &mut Batch) {
-        let until = self.clock.now() + GATHER_TIME_MAX;
-        let mut has_grown = self.had_company || batch.commands.len() > 1;
-        while has_grown && batch.commands.len() < GATHER_COMMANDS && !batch.is_worth_sending() {
-            let before = batch.commands.len();
-            tokio::task::yield_now().await;
-            self.fill(batch);
-            has_grown = batch.commands.len() > before && self.clock.now() < until;
-        }
-        self.had_company = batch.commands.len() > 1;
     }
 
     /// Moves queued commands into the batch until the batch is full or the queue is empty.
@@ -256,6 +232,8 @@ struct Batch {
     commands: Vec<CommandV1>,
     dones: Vec<Done>,
     bytes: usize,
+    /// Whether a command came from the priority queue.
+    has_priority: bool,
 }
 
 impl Batch {
@@ -264,9 +242,15 @@ impl Batch {
         is_alone || self.commands.len() >= ENTRY_COMMANDS_MAX || self.bytes >= entry_bytes_max() / 2
     }
 
-    fn is_worth_sending(&self) -> bool {
+    fn urgency(&self) -> Urgency {
         let fill = probe::knob("propose.fill-commands", FILL_COMMANDS) as usize;
-        self.commands.len() >= fill || self.bytes >= entry_bytes_max() / 4
+        if self.commands.len() >= fill || self.bytes >= entry_bytes_max() / 4 {
+            Urgency::Pipeline
+        } else if self.commands.len() >= LINGER_COMMANDS || self.has_priority {
+            Urgency::Next
+        } else {
+            Urgency::Linger
+        }
     }
 
     /// Adds a command to the batch. Returns the proposal instead if it would make the entry too
@@ -277,6 +261,7 @@ impl Batch {
             return Some(proposal);
         }
         self.bytes += bytes;
+        self.has_priority |= proposal.command.header.tenant().is_none();
         self.commands.push(proposal.command);
         self.dones.push(proposal.done);
         None

@@ -1,4 +1,4 @@
-//! Decides when to send the next Raft entry while earlier entries are still in flight.
+//! Decides when to send the next Raft entry.
 //!
 //! On a low-latency link, an entry waits until it is full or the previous entries are committed
 //! (Nagle's algorithm, RFC 896). This adds little latency and saves a lot of work. Between regions,
@@ -9,6 +9,11 @@
 //! the same way that TCP BBR estimates a round-trip time. With an average, an overloaded host would
 //! look like a high-latency link, because most of its commits are slow. Pacing would then send more
 //! entries and add to the load.
+//!
+//! Replicating an entry costs as much as processing several commands. If a commit took longer than the
+//! minimum, the nodes are probably busy, and fewer entries would save them work. A small entry then
+//! *lingers* for a multiple of that excess time, as with Kafka's `linger.ms`. It lingers less after an entry
+//! with few commands, because a few clients send nothing more until they have their responses.
 
 use std::time::Duration;
 
@@ -23,9 +28,26 @@ const ENTRIES_PER_COMMIT: u32 = 16;
 const SPACING_MIN: Duration = Duration::from_millis(2);
 /// A full entry is sent immediately if fewer than this many entries are in flight.
 const FULL_IN_FLIGHT_MAX: usize = 4;
+/// Maximum time that a small entry lingers after the previous commit.
+const LINGER_MAX: Duration = Duration::from_millis(12);
+/// Maximum time that an entry lingers for each command of the previous entry after the first.
+const LINGER_PER_COMMAND_MAX: Duration = Duration::from_millis(1);
+/// The multiple of a commit's excess latency for which the next entry lingers.
+const LINGER_FACTOR: u32 = 3;
 /// Length of a measurement period. The minimum commit latency is taken over the current and the
 /// previous period.
 const PERIOD: Duration = Duration::from_secs(60);
+
+/// How soon the waiting entry should be sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Urgency {
+    /// The entry is small, and may wait for more commands.
+    Linger,
+    /// The entry is sent as soon as no other entry is in flight.
+    Next,
+    /// The entry is large enough to be sent while another one is in flight.
+    Pipeline,
+}
 
 /// A batcher's latency estimate and pacing state. All times come from the monotonic clock.
 #[derive(Debug, Default)]
@@ -34,6 +56,7 @@ pub(super) struct Pacing {
     shortest: [Option<Duration>; 2],
     period_began: Duration,
     last_sent: Duration,
+    linger_until: Duration,
 }
 
 impl Pacing {
@@ -42,23 +65,34 @@ impl Pacing {
         self.last_sent = now;
     }
 
-    /// Records that the entry sent at time `sent` has been committed and applied.
-    pub(super) fn record_committed(&mut self, sent: Duration, now: Duration) {
+    /// Records that the entry sent at time `sent`, which had `commands` commands, has been committed and applied.
+    pub(super) fn record_committed(&mut self, sent: Duration, commands: usize, now: Duration) {
         if now.saturating_sub(self.period_began) >= PERIOD {
             self.shortest = [None, self.shortest[0]];
             self.period_began = now;
         }
         let latency = now.saturating_sub(sent);
         self.shortest[0] = Some(self.shortest[0].map_or(latency, |shortest| shortest.min(latency)));
+
+        let excess = latency.saturating_sub(self.minimum_latency().unwrap_or(latency));
+        let linger_max = LINGER_MAX.min(LINGER_PER_COMMAND_MAX * commands.saturating_sub(1) as u32);
+        self.linger_until = now + linger_max.min(excess * LINGER_FACTOR);
+    }
+
+    fn minimum_latency(&self) -> Option<Duration> {
+        self.shortest.iter().flatten().min().copied()
     }
 
     /// Returns how long to wait before sending the next entry. `None` means that the entry must
     /// wait until it is full or an entry in flight completes.
-    pub(super) fn delay(&self, in_flight: usize, is_full: bool, now: Duration) -> Option<Duration> {
-        if in_flight == 0 || is_full && in_flight < FULL_IN_FLIGHT_MAX {
+    pub(super) fn delay(&self, in_flight: usize, urgency: Urgency, now: Duration) -> Option<Duration> {
+        if in_flight == 0 && urgency == Urgency::Linger {
+            return Some(self.linger_until.saturating_sub(now));
+        }
+        if in_flight == 0 || urgency == Urgency::Pipeline && in_flight < FULL_IN_FLIGHT_MAX {
             return Some(Duration::ZERO);
         }
-        let commit = *self.shortest.iter().flatten().min()?;
+        let commit = self.minimum_latency()?;
         let spacing = (commit / ENTRIES_PER_COMMIT).max(SPACING_MIN);
         let is_paced = commit >= LONG_COMMIT && in_flight < ENTRIES_IN_FLIGHT_MAX;
         is_paced.then(|| (self.last_sent + spacing).saturating_sub(now))
@@ -69,6 +103,7 @@ impl Pacing {
 mod tests {
     use std::collections::VecDeque;
 
+    use super::Urgency::{Linger, Next, Pipeline};
     use super::*;
 
     const fn ms(ms: u64) -> Duration {
@@ -77,27 +112,38 @@ mod tests {
 
     fn after_commit_of(latency: Duration) -> Pacing {
         let mut pacing = Pacing::default();
-        pacing.record_committed(Duration::ZERO, latency);
+        pacing.record_committed(Duration::ZERO, 1, latency);
         pacing
     }
 
     #[test]
     fn on_a_fast_or_unknown_link_an_entry_waits_to_be_full() {
         for pacing in [Pacing::default(), after_commit_of(ms(2))] {
-            assert_eq!(pacing.delay(0, false, ms(500)), Some(Duration::ZERO));
-            assert_eq!(pacing.delay(1, false, ms(500)), None);
-            assert_eq!(pacing.delay(FULL_IN_FLIGHT_MAX - 1, true, ms(500)), Some(Duration::ZERO));
-            assert_eq!(pacing.delay(FULL_IN_FLIGHT_MAX, true, ms(500)), None);
+            assert_eq!(pacing.delay(0, Linger, ms(500)), Some(Duration::ZERO));
+            assert_eq!(pacing.delay(1, Linger, ms(500)), None);
+            assert_eq!(pacing.delay(FULL_IN_FLIGHT_MAX - 1, Pipeline, ms(500)), Some(Duration::ZERO));
+            assert_eq!(pacing.delay(FULL_IN_FLIGHT_MAX, Pipeline, ms(500)), None);
         }
+    }
+
+    #[test]
+    fn a_small_entry_lingers_after_a_slow_commit_with_many_commands() {
+        let delay = |latency_ms: u64, commands: usize, urgency: Urgency| {
+            let mut pacing = after_commit_of(ms(2));
+            pacing.record_committed(ms(500 - latency_ms), commands, ms(500));
+            pacing.delay(0, urgency, ms(500)).expect("no entry is in flight")
+        };
+        assert_eq!([2, 5, 300].map(|latency_ms| delay(latency_ms, 30, Linger)), [ms(0), ms(9), LINGER_MAX]);
+        assert_eq!([delay(5, 1, Linger), delay(5, 3, Linger), delay(5, 30, Next)], [ms(0), ms(2), ms(0)]);
     }
 
     #[test]
     fn on_a_slow_link_an_entry_waits_at_most_a_sixteenth_of_the_commit_latency() {
         let mut pacing = after_commit_of(ms(160));
         pacing.record_sent(ms(1_000));
-        assert_eq!(pacing.delay(1, false, ms(1_004)), Some(ms(6)));
-        assert_eq!(pacing.delay(1, false, ms(1_015)), Some(Duration::ZERO));
-        assert_eq!(pacing.delay(ENTRIES_IN_FLIGHT_MAX, true, ms(1_015)), None);
+        assert_eq!(pacing.delay(1, Linger, ms(1_004)), Some(ms(6)));
+        assert_eq!(pacing.delay(1, Linger, ms(1_015)), Some(Duration::ZERO));
+        assert_eq!(pacing.delay(ENTRIES_IN_FLIGHT_MAX, Pipeline, ms(1_015)), None);
     }
 
     #[test]
@@ -108,10 +154,10 @@ mod tests {
         for now in (200..5_000).map(ms) {
             if let Some(sent) = flights.front().copied().filter(|sent| now >= *sent + ms(200)) {
                 flights.pop_front();
-                pacing.record_committed(sent, now);
+                pacing.record_committed(sent, 1, now);
             }
             assert!(now - *oldest.get_or_insert(now) < ms(13), "at {now:?}");
-            if pacing.delay(flights.len(), false, now) == Some(Duration::ZERO) {
+            if pacing.delay(flights.len(), Linger, now) == Some(Duration::ZERO) {
                 pacing.record_sent(now);
                 flights.push_back(now);
                 oldest = None;
@@ -125,8 +171,8 @@ mod tests {
         let mut pacing = after_commit_of(ms(2));
         for second in 1..=120 {
             let now = Duration::from_secs(second);
-            pacing.record_committed(now - ms(80), now);
-            assert_eq!(pacing.delay(1, false, now).is_some(), second == 120, "after {second} s");
+            pacing.record_committed(now - ms(80), 1, now);
+            assert_eq!(pacing.delay(1, Linger, now).is_some(), second == 120, "after {second} s");
         }
     }
 }
