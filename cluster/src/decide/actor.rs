@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::task::JoinHandle;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent};
 use nethical_ledger::command::ActorKeys;
@@ -39,7 +40,7 @@ use crate::decide::agent_names::NameSighting;
 use crate::decide::apply::AppliedCommand;
 use crate::decide::grounds::Grounds;
 use crate::decide::propose::{Proposal, ProposalResult};
-use crate::decide::scheduler::{JobClass, SMALL_BYTES_MAX};
+use crate::decide::scheduler::{EXPIRY_INTERVAL, JobClass, SMALL_BYTES_MAX};
 
 pub mod agents;
 mod canonical;
@@ -72,6 +73,8 @@ pub enum Message {
     Evaluated(Box<EvaluationJob>),
     /// The command that updates the session with this name has been applied or has failed.
     ResumeSession(String),
+    /// The [`ExpiryTimer`] has fired.
+    ExpireBacklog,
 }
 
 impl ractor::Message for Message {}
@@ -87,10 +90,26 @@ pub struct AgentState {
     job: Option<Box<EvaluationJob>>,
     /// The requests for the next jobs, in order.
     backlog: VecDeque<Envelope>,
+    /// The earliest time at which a request in the backlog may expire.
+    backlog_expires_at: Duration,
+    expiry_timer: Option<ExpiryTimer>,
     /// Whether the agent's name has been added to this node's directory of agent names.
     is_named: Arc<AtomicBool>,
     /// The paused sessions by name, with their waiting requests. The requests' permits bound the queues.
     paused: BTreeMap<String, VecDeque<Envelope>>,
+}
+
+/// A task that sends [`Message::ExpireBacklog`]. The fair queue expires only the requests in the actor's job,
+/// so a request with a short deadline would otherwise wait for a job with a longer one.
+struct ExpiryTimer {
+    expires_at: Duration,
+    task: JoinHandle<()>,
+}
+
+impl Drop for ExpiryTimer {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
 }
 
 impl Actor for AgentActor {
@@ -105,8 +124,9 @@ impl Actor for AgentActor {
     ) -> Result<AgentState, ActorProcessingErr> {
         let denials = Arc::<DenialCache>::default();
         let job = Some(Box::new(EvaluationJob::new(leader_state.clone(), denials.clone(), myself)));
-        let (backlog, is_named, paused) = Default::default();
-        Ok(AgentState { leader_state, denials, job, backlog, is_named, paused })
+        let (backlog, expiry_timer, is_named, paused) = Default::default();
+        let backlog_expires_at = Duration::MAX;
+        Ok(AgentState { leader_state, denials, job, backlog, backlog_expires_at, expiry_timer, is_named, paused })
     }
 
     async fn handle(
@@ -119,15 +139,17 @@ impl Actor for AgentActor {
             Message::Decide(envelope) => state.enqueue(envelope),
             Message::Evaluated(job) => state.receive_job(&myself, job)?,
             Message::ResumeSession(session) => state.resume(&session),
+            Message::ExpireBacklog => state.expire_backlog(),
         }
         state.submit_job().await;
+        state.set_expiry_timer(myself);
         Ok(())
     }
 }
 
 impl AgentState {
     fn enqueue(&mut self, mut envelope: Envelope) {
-        envelope.start_waiting(self.leader_state.now());
+        self.start_waiting(&mut envelope);
         if envelope.request().stale == 0 {
             return self.backlog.push_back(envelope);
         }
@@ -141,9 +163,42 @@ impl AgentState {
     /// Returns a paused session's requests to the front of the backlog.
     fn resume(&mut self, session: &str) {
         for mut envelope in self.paused.remove(session).unwrap_or_default().into_iter().rev() {
-            envelope.start_waiting(self.leader_state.now());
+            self.start_waiting(&mut envelope);
             self.backlog.push_front(envelope);
         }
+    }
+
+    fn start_waiting(&mut self, envelope: &mut Envelope) {
+        envelope.start_waiting(self.leader_state.now());
+        self.backlog_expires_at = self.backlog_expires_at.min(envelope.request().expires_at);
+    }
+
+    /// Starts the timer, unless the backlog is empty or the running timer fires early enough.
+    fn set_expiry_timer(&mut self, myself: ActorRef<Message>) {
+        if self.backlog.is_empty() {
+            self.backlog_expires_at = Duration::MAX;
+            return;
+        }
+        let expires_at = self.backlog_expires_at;
+        if self.expiry_timer.as_ref().is_some_and(|timer| timer.expires_at <= expires_at) {
+            return;
+        }
+
+        let env = &self.leader_state.context().env;
+        let sleep = env.clock.sleep(expires_at.saturating_sub(env.clock.now()).max(EXPIRY_INTERVAL));
+        let task = env.scope.spawn(async move {
+            sleep.await;
+            let _ = myself.send_message(Message::ExpireBacklog);
+        });
+        self.expiry_timer = Some(ExpiryTimer { expires_at, task });
+    }
+
+    fn expire_backlog(&mut self) {
+        let now = self.leader_state.now();
+        self.backlog.retain_mut(|envelope| !envelope.reject_if_expired(now));
+        let remaining = self.backlog.iter().map(|envelope| envelope.request().expires_at);
+        self.backlog_expires_at = remaining.min().unwrap_or(Duration::MAX);
+        self.expiry_timer = None;
     }
 
     /// Submits the next small actions, or one large action, unless the job is already in the fair queue.
@@ -213,6 +268,7 @@ impl AgentState {
         }
 
         while let Some(envelope) = job.waiting.pop_back() {
+            self.backlog_expires_at = self.backlog_expires_at.min(envelope.request().expires_at);
             self.backlog.push_front(envelope);
         }
         self.job = Some(job);

@@ -46,7 +46,7 @@ const TIME_SLICE: Duration = Duration::from_millis(4);
 /// takes no time.
 const CHARGE_MIN: Duration = Duration::from_micros(50);
 /// How often waiting jobs are checked for expired work.
-const EXPIRY_INTERVAL: Duration = Duration::from_millis(50);
+pub const EXPIRY_INTERVAL: Duration = Duration::from_millis(50);
 /// A send buffer with this many bytes is full.
 const SEND_BUFFER_BYTES_MAX: usize = ENTRY_BYTES_MAX / 2;
 
