@@ -123,10 +123,18 @@ impl DryRunRequestV1 {
             return Err(share_exceeded().into());
         }
 
-        let max_wait = Duration::from_millis(self.deadline_ms).min(CONFIRM_TIMEOUT);
+        let deadline = Duration::from_millis(self.deadline_ms);
+        // The rest of the deadline is left for the response.
+        let until = router.env.clock.now() + deadline / 10 * 9;
+        let max_wait = deadline.min(CONFIRM_TIMEOUT);
         let (_, leader_state) = confirmed_local_leader(&router.replicas, GroupId(self.group), max_wait).await?;
         leader_state.check_may_decide()?;
-        dry_run_as_leader(&router, &leader_state, &self.actions).await
+
+        // Without a timeout, abandoned dry runs would keep their permits and their place in the fair queue.
+        let left = until.saturating_sub(router.env.clock.now());
+        let answers = timeout(&*router.env.clock, left, dry_run_as_leader(&router, &leader_state, &self.actions));
+        let detail = "the partition's leader did not finish the dry run before its deadline; slow down and retry";
+        answers.await.unwrap_or_else(|| Err(Problem::new(Code::Overloaded, detail).retry_after_ms(1_000).into()))
     }
 }
 
@@ -135,7 +143,7 @@ async fn dry_run_as_leader(
     leader_state: &Arc<LeaderState>,
     actions: &[Action],
 ) -> DryRunResponseV1 {
-    let permits: Vec<_> = actions.iter().map(|action| leader_state.dry_runs.enter(&action.tenant)).collect();
+    let permits: Vec<_> = actions.iter().map(|action| leader_state.dry_runs.enter(action)).collect();
     let mut scans = Vec::with_capacity(actions.len());
     for (action, permit) in actions.iter().zip(&permits) {
         scans.push(scan(router, leader_state, action, permit.is_ok()));
