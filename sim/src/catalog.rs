@@ -183,6 +183,7 @@ pub const PLANTED: &[(&str, &str)] = &[
     ),
     ("checkpoint-after-deletion", "The segment writer writes a checkpoint into the directory of a deleted replica."),
     ("repair-after-deletion", "The scrubber treats the segments of a deleted replica as lost and fetches them again."),
+    ("backlog-not-expired", "An action that waits behind its agent's job is not rejected before its deadline."),
     ("stale-leader-hint-used", "A node forwards actions to a former leader that no longer hosts the partition."),
     ("replacement-not-idempotent", "A repeated request to replace a node is validated like a new request."),
     (

@@ -81,6 +81,7 @@ pub const ALL: &[Regression] = &[
         "a-move-with-a-distant-quorum",
         "expected event did not occur: members.change",
     ),
+    regression("backlog-not-expired", "flood-beside-small-tenant", "once:"),
     regression("stale-leader-hint-used", "an-idle-leader-leaves", "liveness:"),
     regression("promotion-before-audit-sync", "a-learner-syncs-slowly", "new-voter:"),
     regression("pending-purge-ignored", "a-ready-learner-falls-behind", "new-voter:"),

@@ -91,6 +91,19 @@ impl Workload {
     /// Sends actions to a node and records the responses. Returns `None` if the node is down or
     /// crashes before it responds.
     pub async fn decide(&self, client: u32, node: NodeId, actions: Vec<Action>) -> Option<Vec<ItemAnswer>> {
+        let deadline =
+            DEADLINE.max(Duration::from_millis(DEADLINE_ROUND_TRIPS * self.fleet.spec().round_trip_ms_max()));
+        self.decide_within(client, node, actions, deadline).await
+    }
+
+    /// Like [`Workload::decide`], but with the given deadline.
+    async fn decide_within(
+        &self,
+        client: u32,
+        node: NodeId,
+        actions: Vec<Action>,
+        deadline: Duration,
+    ) -> Option<Vec<ItemAnswer>> {
         for action in &actions {
             let attempt = self.history.attempt(action, self.now());
             self.fleet.watch().called(node, &action.request_id);
@@ -106,8 +119,6 @@ impl Workload {
         }
         let running = self.fleet.node(node)?;
         let service = running.service.clone();
-        let deadline =
-            DEADLINE.max(Duration::from_millis(DEADLINE_ROUND_TRIPS * self.fleet.spec().round_trip_ms_max()));
         let answers = running.scope.spawn(async move { service.decide(actions, deadline).await }).await.ok()?;
         for answer in &answers {
             self.note(node, answer);

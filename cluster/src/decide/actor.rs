@@ -27,7 +27,7 @@ use nethical_ledger::outcome::OutcomeV1;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, Slot};
 use nethical_protocol::limits::STALE_RETRIES_MAX;
-use nethical_protocol::sometimes;
+use nethical_protocol::{probe, sometimes};
 use nethical_raft::group::ProposeError;
 
 use crate::decide::actor::command::BuiltCommand;
@@ -175,7 +175,7 @@ impl AgentState {
 
     /// Starts the timer, unless the backlog is empty or the running timer fires early enough.
     fn set_expiry_timer(&mut self, myself: ActorRef<Message>) {
-        if self.backlog.is_empty() {
+        if self.backlog.is_empty() || probe::planted("backlog-not-expired") {
             self.backlog_expires_at = Duration::MAX;
             return;
         }

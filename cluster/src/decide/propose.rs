@@ -222,7 +222,8 @@ fn complete(result: Result<Reply, ProposeError>, dones: Vec<Done>) {
     }
 }
 
-fn entry_bytes_max() -> usize {
+/// Returns the maximum size of a Raft entry, which the simulator reduces.
+pub(crate) fn entry_bytes_max() -> usize {
     probe::knob("propose.entry-bytes", ENTRY_BYTES_MAX as u64) as usize
 }
 

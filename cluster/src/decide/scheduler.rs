@@ -28,7 +28,6 @@ use nethical_env::keyed_semaphore::KeyedSemaphore;
 use nethical_env::{BlockingPool, Clock, Scope, run_blocking};
 use nethical_protocol::action::Action;
 use nethical_protocol::ids::KeyedId;
-use nethical_protocol::limits::ENTRY_BYTES_MAX;
 
 use crate::decide::active_tenants::ActiveTenants;
 use queue::{FairQueue, Slot, Usage};
@@ -47,8 +46,6 @@ const TIME_SLICE: Duration = Duration::from_millis(4);
 const CHARGE_MIN: Duration = Duration::from_micros(50);
 /// How often waiting jobs are checked for expired work.
 pub const EXPIRY_INTERVAL: Duration = Duration::from_millis(50);
-/// A send buffer with this many bytes is full.
-const SEND_BUFFER_BYTES_MAX: usize = ENTRY_BYTES_MAX / 2;
 
 /// Work that needs a slot.
 pub trait Job: Send {
@@ -91,6 +88,7 @@ pub struct JobClass {
 /// then wait in the fair queue, where they can still be rejected with a definite outcome.
 pub struct SendBuffer {
     bytes: AtomicUsize,
+    bytes_max: usize,
     dispatcher: Arc<Notify>,
 }
 
@@ -102,13 +100,13 @@ impl SendBuffer {
 
     /// Stops counting bytes that were passed to [`SendBuffer::add`].
     pub fn remove(&self, bytes: usize) {
-        if self.bytes.fetch_sub(bytes, Ordering::Relaxed) >= SEND_BUFFER_BYTES_MAX {
+        if self.bytes.fetch_sub(bytes, Ordering::Relaxed) >= self.bytes_max {
             self.dispatcher.notify_one();
         }
     }
 
     fn is_full(&self) -> bool {
-        self.bytes.load(Ordering::Relaxed) >= SEND_BUFFER_BYTES_MAX
+        self.bytes.load(Ordering::Relaxed) >= self.bytes_max
     }
 }
 
@@ -151,9 +149,9 @@ impl Scheduler {
         scheduler
     }
 
-    /// Creates an empty send buffer for a partition's leader.
-    pub fn send_buffer(&self) -> Arc<SendBuffer> {
-        Arc::new(SendBuffer { bytes: AtomicUsize::new(0), dispatcher: self.dispatcher.clone() })
+    /// Creates an empty send buffer for a partition's leader. It is full at `bytes_max`.
+    pub fn send_buffer(&self, bytes_max: usize) -> Arc<SendBuffer> {
+        Arc::new(SendBuffer { bytes: AtomicUsize::new(0), bytes_max, dispatcher: self.dispatcher.clone() })
     }
 
     /// Queues a job, or drops it if the node has stopped.

@@ -34,6 +34,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| {
             PlanBuilder::three(seed)
                 .seconds(30)
+                .knob("propose.entry-bytes", 6 * 1024)
                 .fleet(|fleet| fleet.partitions = 1)
                 .work(|work| {
                     work.clients = 3;

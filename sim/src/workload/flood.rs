@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
-use futures::future::{join, join_all};
+use futures::future::{join_all, join3};
 use rand_chacha::ChaCha12Rng;
 
 use nethical_env::Clock;
 use nethical_protocol::action::Action;
 use nethical_protocol::error::Code;
+use nethical_protocol::ids::NodeId;
 use nethical_protocol::sometimes;
 
 use super::{DEADLINE, Workload, agent_name, is_served};
@@ -24,6 +25,8 @@ const BATCH_ACTIONS: usize = 250;
 const RETRIED_ACTIONS: usize = 8;
 /// Pause between the other tenant's requests.
 const PAUSE: Duration = Duration::from_millis(100);
+/// The deadline of an action that is sent in the middle of the flood. The backlog takes much longer to drain.
+const SHORT_DEADLINE: Duration = Duration::from_millis(400);
 
 impl Workload {
     /// Sends all batches at once, and retries a few of the rejected actions afterwards.
@@ -33,12 +36,16 @@ impl Workload {
         for node in self.fleet.nodes() {
             for agent in 0..AGENTS {
                 let agent = agent_name(agent);
-                let batch: Vec<Action> = (0..BATCH_ACTIONS).map(|_| self.action(SINGLE, &agent, rng)).collect();
+                // Separate sessions let the actions pass the bound per session, and reach the fair queue.
+                let action =
+                    |number| Action { session: format!("{node}-{number}"), ..self.action(SINGLE, &agent, rng) };
+                let batch: Vec<Action> = (0..BATCH_ACTIONS).map(action).collect();
                 calls.push(self.decide(CLIENT, node, batch.clone()));
                 batches.push(batch);
             }
         }
-        let (responses, ()) = join(join_all(calls), self.serve_neighbour(rng)).await;
+        let urgent = self.send_with_short_deadline(self.any_node(rng), self.action(SINGLE, &agent_name(0), rng));
+        let (responses, (), ()) = join3(join_all(calls), urgent, self.serve_neighbour(rng)).await;
 
         let mut rejected = Vec::new();
         let mut unknown = Vec::new();
@@ -61,6 +68,19 @@ impl Workload {
 
         rejected.truncate(RETRIED_ACTIONS);
         self.settle(CLIENT, [rejected, unknown].concat(), rng).await;
+    }
+
+    /// Sends an action of a flooding agent, which must be rejected with a definite error.
+    async fn send_with_short_deadline(&self, node: NodeId, action: Action) {
+        self.fleet.clock().sleep(PAUSE).await;
+        let answers = self.decide_within(CLIENT, node, vec![action], SHORT_DEADLINE).await;
+        for answer in answers.unwrap_or_default() {
+            let id = &answer.request_id;
+            match answer.result.map(drop).map_err(|problem| problem.code) {
+                Err(Code::Overloaded) => self.history.refused(id, Code::Overloaded),
+                other => self.history.contradicted(format!("request {id} behind a backlog ended with {other:?}")),
+            }
+        }
     }
 
     /// Sends actions for all agents of the other tenant until the flood's deadline, without retries.

@@ -36,7 +36,7 @@ use crate::decide::actor::scan::PendingScan;
 use crate::decide::actor::waiting::{Pending, QueuePermits};
 use crate::decide::actor::{AgentActor, supervisor};
 use crate::decide::apply::PartitionMachine;
-use crate::decide::propose::Proposer;
+use crate::decide::propose::{Proposer, entry_bytes_max};
 use crate::rules::view::Tenant;
 use crate::runtime::log_time::LogTimeStamper;
 use crate::runtime::spans::StageSpan;
@@ -101,7 +101,7 @@ impl LeaderState {
         let applied = machine.lock().version;
         let topology = context.topology.clone();
         let version = Box::new(move || topology.now().version.clamp(applied.get(), applied.supported().newest));
-        let send_buffer = context.scheduler.send_buffer();
+        let send_buffer = context.scheduler.send_buffer(entry_bytes_max() / 2);
         let proposer = Proposer::start(&context.env.scope, group.clone(), term, stamp, version, clock, send_buffer);
         let (actors, waiting, fetches, repeats, dry_runs, ended) = Default::default();
         Ok(Arc::new(Self {

@@ -174,8 +174,8 @@ impl Clock for FrozenClock {
 #[tokio::test(start_paused = true)]
 async fn a_full_send_buffer_blocks_only_its_partition_until_it_drains_or_the_job_expires() {
     let (_scope, scheduler) = start();
-    let full = scheduler.send_buffer();
-    full.add(SEND_BUFFER_BYTES_MAX);
+    let full = scheduler.send_buffer(100);
+    full.add(100);
     let submit = |buffer: &Arc<SendBuffer>, wait: Duration| {
         let (job, has_run) = job(scheduler.clock.now() + wait);
         scheduler.submit(JobClass { send_buffer: Some(buffer.clone()), ..class(1) }, job);
@@ -183,7 +183,7 @@ async fn a_full_send_buffer_blocks_only_its_partition_until_it_drains_or_the_job
     };
 
     let [short_deadline, long_deadline] = [100 * MS, 900 * MS].map(|wait| submit(&full, wait));
-    assert_eq!(submit(&scheduler.send_buffer(), MS).await, Ok(true));
+    assert_eq!(submit(&scheduler.send_buffer(100), MS).await, Ok(true));
     assert_eq!(short_deadline.await, Ok(false));
 
     full.remove(1);
