@@ -44,6 +44,9 @@ const TIME_SLICE: Duration = Duration::from_millis(4);
 /// The least CPU time that a job is charged. This keeps the queue fair in the simulator, where computing
 /// takes no time.
 const CHARGE_MIN: Duration = Duration::from_micros(50);
+/// A job that finishes in less time is charged its elapsed time, because reading the thread's CPU clock
+/// takes a system call. A longer job may have been preempted.
+const ELAPSED_CHARGE_MAX: Duration = Duration::from_millis(1);
 /// How often waiting jobs are checked for expired work.
 pub const EXPIRY_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -202,18 +205,23 @@ impl Scheduler {
         let until = self.clock.now() + TIME_SLICE;
         let mut finished = FinishedJobs::new();
         let mut total = Duration::ZERO;
-        let mut before = self.clock.thread_cpu_time();
+        let cpu_time_before = self.clock.thread_cpu_time();
+        let mut started_at = self.clock.now();
         let mut next = Some(first);
         while let Some(mut job) = next.take() {
             let result = catch_unwind(AssertUnwindSafe(|| job.run(until)));
-            let after = self.clock.thread_cpu_time();
-            let cpu_time = after.saturating_sub(before).max(CHARGE_MIN);
-            before = after;
+            let now = self.clock.now();
+            let elapsed = now.saturating_sub(std::mem::replace(&mut started_at, now));
+            let cpu_time = if elapsed < ELAPSED_CHARGE_MAX {
+                elapsed.max(CHARGE_MIN)
+            } else {
+                self.clock.thread_cpu_time().saturating_sub(cpu_time_before + total).max(CHARGE_MIN)
+            };
             total += cpu_time;
             finished.push((job, result.map(|()| cpu_time).map_err(|_| Panicked)));
 
             // A large job runs alone, so that no finished job waits for it.
-            if !slot.is_large && total < TIME_SLICE && self.clock.now() < until {
+            if !slot.is_large && total < TIME_SLICE && now < until {
                 next = self.with_queue(|queue| queue.pop(slot)).flatten();
             }
         }

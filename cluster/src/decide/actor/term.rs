@@ -228,11 +228,13 @@ impl LeaderState {
             return Err(Problem::new(Code::NotLeader, "the partition's leader has changed; try again"));
         }
         let key = (tenant.id, action.agent.clone());
-        if actors.get(&key).is_none_or(|active| !is_alive(&active.actor)) {
+        let active = if let Some(active) = actors.get_mut(&key).filter(|active| is_alive(&active.actor)) {
+            active
+        } else {
             let active = self.activate(&mut actors, tenant.id, now)?;
             actors.insert(key.clone(), active);
-        }
-        let active = actors.get_mut(&key).expect("inserted just now");
+            actors.get_mut(&key).expect("inserted just now")
+        };
         active.used = now;
         let permits = (self.waiting.enter(tenant.id)?, active.pending.enter(&action)?);
         let (reply, answer) = oneshot::channel();
