@@ -12,6 +12,20 @@ pub struct KeyedSemaphore<K> {
     semaphores: Mutex<BTreeMap<K, Weak<Semaphore>>>,
 }
 
+/// A permit of a [`KeyedSemaphore`]. It is released on drop.
+pub struct KeyedPermit {
+    permit: OwnedSemaphorePermit,
+    permits_per_key: usize,
+}
+
+impl KeyedPermit {
+    /// Returns `true` if a task is waiting for a permit of the same key.
+    pub fn has_waiters(&self) -> bool {
+        // Each holder and each waiter has one reference.
+        Arc::strong_count(self.permit.semaphore()) > self.permits_per_key
+    }
+}
+
 impl<K: Ord> KeyedSemaphore<K> {
     /// Creates a set in which no permit is held.
     pub fn new(permits_per_key: usize) -> Self {
@@ -19,8 +33,9 @@ impl<K: Ord> KeyedSemaphore<K> {
     }
 
     /// Waits for one of the key's permits. The waiters of a key are served in FIFO order.
-    pub async fn acquire(&self, key: K) -> OwnedSemaphorePermit {
-        self.semaphore_of(key).acquire_owned().await.expect("the semaphore is never closed")
+    pub async fn acquire(&self, key: K) -> KeyedPermit {
+        let permit = self.semaphore_of(key).acquire_owned().await.expect("the semaphore is never closed");
+        KeyedPermit { permit, permits_per_key: self.permits_per_key }
     }
 
     fn semaphore_of(&self, key: K) -> Arc<Semaphore> {

@@ -24,8 +24,8 @@ use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use nethical_env::keyed_semaphore::KeyedSemaphore;
-use nethical_env::{BlockingPool, Clock, Scope, run_blocking};
+use nethical_env::keyed_semaphore::{KeyedPermit, KeyedSemaphore};
+use nethical_env::{BlockingPool, Clock, Scope, run_blocking, timeout};
 use nethical_protocol::action::Action;
 use nethical_protocol::ids::KeyedId;
 
@@ -39,6 +39,8 @@ mod tests;
 /// Maximum text size, in bytes, of a small action. Evaluating this much ordinary text takes about half a
 /// millisecond, whereas the largest actions can take over a second.
 pub const SMALL_BYTES_MAX: usize = 16 * 1024;
+/// Maximum size, in bytes, of a batch that is parsed in a small job. Parsing is much faster than evaluation.
+const SMALL_BATCH_BYTES_MAX: usize = 1024 * 1024;
 /// A slot starts no further evaluation after this time. A running evaluation is never interrupted.
 const TIME_SLICE: Duration = Duration::from_millis(4);
 /// The least CPU time that a job is charged. This keeps the queue fair in the simulator, where computing
@@ -56,8 +58,8 @@ pub trait Job: Send {
     /// monotonic time `until` has passed.
     fn run(&mut self, until: Duration);
 
-    /// Returns `true` if [`Job::run`] has left steps for which the job will be submitted again.
-    fn has_remaining_steps(&self) -> bool {
+    /// Returns `true` if the job, once it has run, will be followed by another one from the same source.
+    fn has_remaining_work(&self) -> bool {
         false
     }
 
@@ -77,7 +79,7 @@ pub struct Panicked;
 pub struct JobClass {
     /// The tenant that is charged for the job.
     pub tenant: KeyedId,
-    /// Whether the job processes an action of more than [`SMALL_BYTES_MAX`].
+    /// Whether the job can take much longer than a time slice, like an action of more than [`SMALL_BYTES_MAX`].
     pub is_large: bool,
     /// The buffer that the job's commands will enter, if it produces any.
     pub send_buffer: Option<Arc<SendBuffer>>,
@@ -128,6 +130,8 @@ pub struct Scheduler {
     queue: Mutex<Option<FairQueue>>,
     /// One permit for each tenant and agent, which a call of [`Scheduler::run`] holds.
     call_permits: KeyedSemaphore<(KeyedId, String)>,
+    /// About one permit per core for each tenant and credential, which a call of [`Scheduler::parse_batch`] holds.
+    batch_permits: KeyedSemaphore<(KeyedId, String)>,
     dispatcher: Arc<Notify>,
     clock: Arc<dyn Clock>,
     pools: Pools,
@@ -143,6 +147,7 @@ impl Scheduler {
         let scheduler = Arc::new(Self {
             queue: Mutex::new(Some(FairQueue::new(pools.normal.threads()))),
             call_permits: KeyedSemaphore::new(1),
+            batch_permits: KeyedSemaphore::new(pools.low_priority.threads().max(2)),
             dispatcher: Arc::default(),
             clock,
             pools,
@@ -173,12 +178,45 @@ impl Scheduler {
         action: &Action,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let _permit = self.call_permits.acquire((tenant, action.agent.clone())).await;
-        let (sender, receiver) = oneshot::channel();
+        let permit = self.call_permits.acquire((tenant, action.agent.clone())).await;
         let is_large = action.text_bytes() > SMALL_BYTES_MAX;
+        self.call(tenant, is_large, permit, Duration::MAX, work).await.ok().flatten()
+    }
+
+    /// Runs `work`, which parses a batch of `bytes` bytes that was sent with `credential`. Returns `None` if
+    /// the work has not started after about `wait_max`.
+    ///
+    /// A credential's batches enter the queue a few at a time, and take turns with the tenant's actions. A node
+    /// that is busy evaluating those actions thus rejects the excess batches without parsing them.
+    ///
+    /// # Errors
+    /// Fails if the work panics or the node stops.
+    pub async fn parse_batch<T: Send + 'static>(
+        &self,
+        tenant: KeyedId,
+        credential: &str,
+        bytes: usize,
+        wait_max: Duration,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<Option<T>, Panicked> {
+        let expires_at = self.clock.now() + wait_max;
+        let permit = self.batch_permits.acquire((tenant, credential.to_owned()));
+        let Some(permit) = timeout(&*self.clock, wait_max, permit).await else { return Ok(None) };
+        self.call(tenant, bytes > SMALL_BATCH_BYTES_MAX, permit, expires_at, work).await
+    }
+
+    async fn call<T: Send + 'static>(
+        &self,
+        tenant: KeyedId,
+        is_large: bool,
+        permit: KeyedPermit,
+        expires_at: Duration,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<Option<T>, Panicked> {
+        let (sender, receiver) = oneshot::channel();
         let class = JobClass { tenant, is_large, send_buffer: None, previous_cpu_time: Duration::ZERO };
-        self.submit(class, Box::new(Call { work: Some(work), result: None, sender }));
-        receiver.await.ok()
+        self.submit(class, Box::new(Call { work: Some(work), result: None, sender, permit, expires_at }));
+        receiver.await.map_err(|_| Panicked)
     }
 
     fn with_queue<T>(&self, access: impl FnOnce(&mut FairQueue) -> T) -> Option<T> {
@@ -193,8 +231,8 @@ impl Scheduler {
         let finished = run_blocking(&**pool, move || scheduler.run_time_slice(slot, first)).await;
         let (jobs, cpu_time) = finished.unwrap_or_default();
 
-        let has_remaining_steps = jobs.iter().any(|(job, _)| job.has_remaining_steps());
-        self.with_queue(|queue| queue.release(slot, Usage { cpu_time, has_remaining_steps }));
+        let has_remaining_work = jobs.iter().any(|(job, _)| job.has_remaining_work());
+        self.with_queue(|queue| queue.release(slot, Usage { cpu_time, has_remaining_work }));
         for (job, cpu_time) in jobs {
             job.finish(cpu_time);
         }
@@ -273,11 +311,14 @@ impl Drop for Dispatcher {
     }
 }
 
-/// The job of [`Scheduler::run`].
+/// The job of [`Scheduler::run`] and [`Scheduler::parse_batch`].
 struct Call<F, T> {
     work: Option<F>,
     result: Option<T>,
-    sender: oneshot::Sender<T>,
+    /// Receives `None` if the job expires.
+    sender: oneshot::Sender<Option<T>>,
+    permit: KeyedPermit,
+    expires_at: Duration,
 }
 
 impl<F: FnOnce() -> T + Send, T: Send> Job for Call<F, T> {
@@ -287,13 +328,17 @@ impl<F: FnOnce() -> T + Send, T: Send> Job for Call<F, T> {
         }
     }
 
-    fn expire(&mut self, _: Duration) -> bool {
-        self.sender.is_closed()
+    fn has_remaining_work(&self) -> bool {
+        self.permit.has_waiters()
     }
 
-    fn finish(self: Box<Self>, _: Result<Duration, Panicked>) {
-        if let Some(result) = self.result {
-            let _ = self.sender.send(result);
+    fn expire(&mut self, now: Duration) -> bool {
+        now >= self.expires_at || self.sender.is_closed()
+    }
+
+    fn finish(self: Box<Self>, cpu_time: Result<Duration, Panicked>) {
+        if cpu_time.is_ok() {
+            let _ = self.sender.send(self.result);
         }
     }
 }

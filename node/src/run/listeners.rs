@@ -18,7 +18,7 @@ use crate::certs::Ca;
 use crate::config::NodeConfig;
 use crate::renewal::{self, ListenerTls, TlsEndpoints};
 use crate::server::admission::bans::Bans;
-use crate::server::admission::{Admission, Settings};
+use crate::server::admission::{Admission, BatchQueue, Settings};
 use crate::server::http::routes;
 use crate::server::{Stop, http, listen, quic};
 use crate::supervisor::TaskSupervisor;
@@ -49,7 +49,9 @@ fn admission(config: &NodeConfig, handles: &NodeHandles, bans: Arc<Bans>) -> Arc
         actions_per_second: config.actions_per_second,
         requests_per_second: config.requests_per_second,
     };
-    Admission::new(settings, bans, handles.router.active_tenants.clone(), handles.env.clock.clone())
+    let router = &handles.router;
+    let batch_queue = BatchQueue { scheduler: router.context.scheduler.clone(), rules: router.rules.clone() };
+    Admission::new(settings, bans, router.active_tenants.clone(), Some(batch_queue), handles.env.clock.clone())
 }
 
 /// Raises the process's soft limit on open files, which is often 1,024, to the hard limit. Returns

@@ -11,13 +11,16 @@
 //! | actions | an optional rate limit per tenant | [`rates`] |
 //!
 //! The listeners do not estimate the cluster's load. Actions wait in a fair queue on the leader of their
-//! partition, which sees the load of all listeners.
+//! partition, which sees the load of all listeners. A tenant's large HTTP batches also wait in the fair queue of
+//! the listener's node before they are parsed.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use nethical_cluster::decide::active_tenants::ActiveTenants;
+use nethical_cluster::decide::scheduler::Scheduler;
+use nethical_cluster::rules::cache::Rules;
 use nethical_env::Clock;
 use nethical_env::rate_limit::{RateLimiter, cost_of};
 use nethical_protocol::control::caller::{Caller, Role};
@@ -55,6 +58,14 @@ pub struct Settings {
     pub requests_per_second: u32,
 }
 
+/// The handles that are needed to queue a batch before it is parsed.
+pub struct BatchQueue {
+    /// The node's fair queue.
+    pub scheduler: Arc<Scheduler>,
+    /// Provides the ids of tenants.
+    pub rules: Arc<Rules>,
+}
+
 /// The state of admission control on one node.
 pub struct Admission {
     /// The operator's settings for admission control.
@@ -71,6 +82,8 @@ pub struct Admission {
     /// Per-tenant limits on concurrent administrative operations.
     pub operations: OperationLimiter,
     addresses: RateLimiter<IpAddr>,
+    /// This is `None` in tests without a cluster.
+    pub(super) batch_queue: Option<BatchQueue>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) http_metrics: ListenerMetrics,
     pub(super) quic_metrics: ListenerMetrics,
@@ -78,7 +91,13 @@ pub struct Admission {
 
 impl Admission {
     /// Creates the admission control state for a node.
-    pub fn new(settings: Settings, bans: Arc<Bans>, active: Arc<ActiveTenants>, clock: Arc<dyn Clock>) -> Arc<Self> {
+    pub fn new(
+        settings: Settings,
+        bans: Arc<Bans>,
+        active: Arc<ActiveTenants>,
+        batch_queue: Option<BatchQueue>,
+        clock: Arc<dyn Clock>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             rates: Rates::new(settings.actions_per_second, clock.clone()),
             cpu: CpuLimiter::new(active, clock.clone()),
@@ -88,6 +107,7 @@ impl Admission {
             addresses: RateLimiter::new(Duration::from_secs(1)),
             settings,
             bans,
+            batch_queue,
             clock,
             http_metrics: ListenerMetrics::new("http"),
             quic_metrics: ListenerMetrics::new("quic"),
@@ -97,7 +117,7 @@ impl Admission {
     /// Creates admission control state that is not shared with other nodes.
     #[cfg(test)]
     pub fn standalone(settings: Settings) -> Arc<Self> {
-        Self::new(settings, Arc::default(), Arc::default(), Arc::new(nethical_env::clock::RealClock::new()))
+        Self::new(settings, Arc::default(), Arc::default(), None, Arc::new(nethical_env::clock::RealClock::new()))
     }
 
     /// Charges one request to the rate limit of `address`. The limit allows a burst of one second's

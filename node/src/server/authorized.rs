@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use nethical_cluster::api::{ErasedOperation, ErasedResponse, Service};
 use nethical_protocol::action::Action;
 use nethical_protocol::api::{Operation, RefusedCall};
@@ -64,9 +66,18 @@ struct RequestState {
     /// The weight of the valid and permitted actions that reached the cluster. It excludes actions
     /// that were refused because of overload.
     passed_weight: AtomicU32,
+    offloaded: Mutex<OffloadedCpuTime>,
     /// The longest retry delay of the request's `overloaded` errors, or 0 if it has none.
     retry_after_ms: AtomicU64,
     correlation: OnceLock<String>,
+}
+
+/// The CPU time that a request has used outside its own task.
+#[derive(Default)]
+struct OffloadedCpuTime {
+    used: Duration,
+    /// Whether the request has ended, so that its [`CpuMeter`] cannot charge any further time.
+    is_charged: bool,
 }
 
 /// A guard that charges a request's CPU time on drop, so that a client cannot avoid the charge by
@@ -82,8 +93,10 @@ impl Drop for CpuMeter<'_> {
         let Authorized { admission, account, state, caller, .. } = self.request;
         let [admissible, passed] =
             [&state.admissible_weight, &state.passed_weight].map(|it| it.load(Ordering::Relaxed));
-        let is_padded = caller.role.may(Permission::Decide) && cpu::is_padded(self.used, admissible.max(passed));
-        admission.cpu.charge(account, self.used, passed, self.is_refused || is_padded);
+        let charged = OffloadedCpuTime { used: Duration::ZERO, is_charged: true };
+        let used = self.used + std::mem::replace(&mut *state.offloaded.lock(), charged).used;
+        let is_padded = caller.role.may(Permission::Decide) && cpu::is_padded(used, admissible.max(passed));
+        admission.cpu.charge(account, used, passed, self.is_refused || is_padded);
     }
 }
 
@@ -156,6 +169,16 @@ impl Authorized {
             self.admission.clock.sleep(EARLY_REJECTION_DELAY).await;
         }
         outcome
+    }
+
+    /// Charges CPU time that was used outside the request's task. It is wasted if the client has disconnected.
+    fn charge_offloaded(&self, used: Duration) {
+        let mut offloaded = self.state.offloaded.lock();
+        if offloaded.is_charged {
+            self.admission.cpu.charge(&self.account, used, 0, true);
+        } else {
+            offloaded.used += used;
+        }
     }
 
     /// Returns how long the client should wait, if the request or one of its actions failed with `overloaded`.

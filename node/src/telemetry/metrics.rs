@@ -312,6 +312,11 @@ pub fn count_problem(code: Code) {
     counter!(ERRORS_TOTAL, "code" => code.as_str()).increment(1);
 }
 
+/// Counts the items of a failed batch, except for the one that [`count_problem`] counts.
+pub fn count_further_items(code: Code, items: usize) {
+    counter!(ERRORS_TOTAL, "code" => code.as_str()).increment(items.saturating_sub(1) as u64);
+}
+
 /// Creates one series for each combination of label values. The argument `open` lists the labels
 /// whose values vary, and `chosen` lists the labels that every series has.
 fn create_series(kind: &Kind, name: &'static str, chosen: Vec<Label>, open: &[(&'static str, &[&'static str])]) {

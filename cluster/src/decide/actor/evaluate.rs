@@ -100,7 +100,7 @@ impl Job for EvaluationJob {
         }
     }
 
-    fn has_remaining_steps(&self) -> bool {
+    fn has_remaining_work(&self) -> bool {
         !self.waiting.is_empty()
     }
 

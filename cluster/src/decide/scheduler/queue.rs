@@ -38,8 +38,8 @@ pub(super) struct Slot {
 #[derive(Clone, Copy)]
 pub(super) struct Usage {
     pub cpu_time: Duration,
-    /// Whether one of its jobs will be submitted again.
-    pub has_remaining_steps: bool,
+    /// See [`Job::has_remaining_work`].
+    pub has_remaining_work: bool,
 }
 
 /// The waiting jobs and the occupied slots.
@@ -145,7 +145,7 @@ impl FairQueue {
         }
         let tenant = self.tenants.entry(slot.tenant).or_default();
         tenant.start_tag += usage.cpu_time;
-        let has_work = usage.has_remaining_steps || !tenant.subqueues.is_empty();
+        let has_work = usage.has_remaining_work || !tenant.subqueues.is_empty();
         tenant.burst_cpu_time = if has_work { tenant.burst_cpu_time + usage.cpu_time } else { Duration::ZERO };
 
         // An idle tenant is remembered only while it is ahead of tenants that compete with it.

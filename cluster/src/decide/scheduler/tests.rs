@@ -46,7 +46,7 @@ fn push(queue: &mut FairQueue, count: usize, class: impl Fn() -> JobClass) {
 fn serve(queue: &mut FairQueue) -> u8 {
     let (slot, job) = queue.acquire().expect("a runnable job");
     let tenant = slot.tenant.0[0];
-    queue.release(slot, Usage { cpu_time: MS * tenant.into(), has_remaining_steps: false });
+    queue.release(slot, Usage { cpu_time: MS * tenant.into(), has_remaining_work: false });
     job.finish(Ok(MS));
     tenant
 }
@@ -107,12 +107,12 @@ fn backlogged_tenants_leave_a_slot_for_others() {
 }
 
 #[test]
-fn one_agent_is_backlogged_until_its_job_has_no_steps_left() {
+fn one_agent_is_backlogged_until_its_job_has_no_work_left() {
     let mut queue = FairQueue::new(3);
-    let is_backlogged = [true, true, false, false].map(|has_remaining_steps| {
+    let is_backlogged = [true, true, false, false].map(|has_remaining_work| {
         push(&mut queue, 1, || class(1));
         let (slot, _) = queue.acquire().expect("a runnable job");
-        queue.release(slot, Usage { cpu_time: 10 * MS, has_remaining_steps });
+        queue.release(slot, Usage { cpu_time: 10 * MS, has_remaining_work });
         slot.is_backlogged
     });
     assert_eq!(is_backlogged, [false, false, true, false]);
@@ -206,6 +206,41 @@ async fn many_calls_of_one_agent_do_not_delay_another_agent() {
 
     let positions = futures::future::join_all(calls).await;
     assert_eq!(positions[20], Some(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_credentials_batches_are_parsed_in_turn_with_other_work() {
+    let (_scope, scheduler) = start();
+    let started = Arc::new(AtomicUsize::new(0));
+    let calls = ["busy"; 20].into_iter().chain(["quiet"]).map(|credential| {
+        let started = started.clone();
+        scheduler
+            .parse_batch(KeyedId::NONE, credential, 20_000, 1_000 * MS, move || started.fetch_add(1, Ordering::Relaxed))
+    });
+
+    let positions = futures::future::join_all(calls).await;
+    assert!(matches!(positions[20], Ok(Some(2))));
+}
+
+/// A pool whose jobs never finish.
+struct StalledPool;
+
+impl BlockingPool for StalledPool {
+    fn run(&self, _: Box<dyn FnOnce() + Send>) -> futures::future::BoxFuture<'static, ()> {
+        std::future::pending().boxed()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_expire_unparsed_whether_or_not_they_have_entered_the_queue() {
+    let scope = Scope::new([1; 32]);
+    let pools = Pools { normal: Arc::new(StalledPool), low_priority: Arc::new(StalledPool) };
+    let scheduler = Scheduler::start(&scope, Arc::new(RealClock::new()), pools, Arc::default());
+    scheduler.submit(class(1), job(Duration::MAX).0);
+
+    let batches = (0..5).map(|_| scheduler.parse_batch(class(1).tenant, "key", 20_000, 100 * MS, || ()));
+    let results = futures::future::join_all(batches).await;
+    assert!(results.iter().all(|result| matches!(result, Ok(None))));
 }
 
 #[tokio::test(start_paused = true)]

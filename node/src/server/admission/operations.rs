@@ -12,7 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use nethical_env::keyed_semaphore::KeyedSemaphore;
+use nethical_env::keyed_semaphore::{KeyedPermit, KeyedSemaphore};
 use nethical_protocol::api::{
     ActivatePolicy, CheckPolicy, GetApproval, GetBackup, GetStatus, ListApprovals, Operation, PutPolicy, ReplayPolicy,
     RevokeKey, RollbackPolicy, Route, StorePolicy,
@@ -88,7 +88,7 @@ pub struct OperationLimiter {
 
 /// The permit to run one operation. It is released on drop.
 pub struct OperationPermit {
-    _tenant: OwnedSemaphorePermit,
+    _tenant: KeyedPermit,
     _node: Option<OwnedSemaphorePermit>,
 }
 

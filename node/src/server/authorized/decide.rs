@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
+use nethical_cluster::decide::scheduler::SMALL_BYTES_MAX;
 use nethical_protocol::action::{Action, Cost};
 use nethical_protocol::api::Answered;
 use nethical_protocol::control::caller::{Permission, forbidden};
@@ -25,6 +26,7 @@ use nethical_protocol::topology::Addresses;
 use super::{Authorized, claims};
 use crate::server::admission::rates::{Rates, weight};
 use crate::server::submit::{Answer, Item, Refusal, check, id, refuse};
+use crate::telemetry::metrics::count_further_items;
 use crate::telemetry::traces::Spans;
 
 /// How long the listener waits for the cluster after the deadline before it returns an error
@@ -50,6 +52,57 @@ impl SubBatch {
 }
 
 impl Authorized {
+    /// Parses the items of a batch with `parse`. A large batch first waits in the node's fair queue, unless its
+    /// credential may act for several tenants. Also returns the time that it waited.
+    ///
+    /// # Errors
+    /// Returns `overloaded` if the batch has waited for half of `deadline`.
+    pub async fn parse_batch<T: Send + 'static>(
+        &self,
+        texts: Vec<String>,
+        deadline: Duration,
+        parse: impl FnOnce(&[String]) -> T + Send + 'static,
+    ) -> Result<(T, Duration), Problem> {
+        let bytes: usize = texts.iter().map(String::len).sum();
+        let queue = self.admission.batch_queue.as_ref().filter(|_| bytes > SMALL_BYTES_MAX).and_then(|queue| {
+            let tenant = queue.rules.view().tenant(self.caller.tenant.as_deref()?)?.id;
+            Some((&queue.scheduler, tenant))
+        });
+        let Some((scheduler, tenant)) = queue else { return Ok((parse(&texts), Duration::ZERO)) };
+
+        let count = texts.len();
+        let request = self.clone();
+        let queued_at = self.admission.clock.now();
+        let work = move || {
+            let clock = &request.admission.clock;
+            let waited = clock.now().saturating_sub(queued_at);
+            let before = clock.thread_cpu_time();
+            let parsed = parse(&texts);
+            request.charge_offloaded(clock.thread_cpu_time().saturating_sub(before));
+            (parsed, waited)
+        };
+        let parsed = scheduler.parse_batch(tenant, &self.caller.credential, bytes, deadline / 2, work).await;
+        let parsed = parsed.map_err(|_| Problem::new(Code::Internal, "cannot parse the batch; nothing was decided"))?;
+        let parsed = parsed.ok_or_else(|| self.reject_expired_batch(count, deadline / 2))?;
+
+        // The credential may have been revoked during the wait.
+        self.service.check_admitted(&self.caller)?;
+        Ok(parsed)
+    }
+
+    /// Records that a batch of `count` items has waited too long to be parsed, and returns its error.
+    pub fn reject_expired_batch(&self, count: usize, waited: Duration) -> Problem {
+        // Without this weight, the batch would be charged as padded.
+        self.state.admissible_weight.fetch_add(count as u32, Ordering::Relaxed);
+        count_further_items(Code::Overloaded, count);
+        if let Some(tenant) = self.caller.tenant.clone() {
+            self.service.answered(&Answered { tenant, decided: 0, failed: count as u64, took: waited });
+        }
+        let detail = "this node is overloaded, and the batch waited for half of its deadline; nothing was decided, \
+            so slow down and retry";
+        Problem::new(Code::Overloaded, detail).retry_after_ms(1_000)
+    }
+
     /// Requests a decision for each item.
     pub async fn decide(&self, items: Vec<Item>, deadline: Duration) -> Vec<ItemAnswer> {
         let answers = self.submit(items.into_iter().map(|item| (item, Mode::Enforce)).collect(), deadline).await;

@@ -22,7 +22,7 @@ use nethical_protocol::request::{self, Mode, Strictness, missing, object};
 use super::answer::{self, PREFER_STRICT};
 use super::call::{Call, Handled, Reply};
 use super::endpoint::endpoints;
-use crate::server::submit::{self, Answer};
+use crate::server::submit::{self, Answer, Item};
 
 endpoints! {
     "decisions";
@@ -84,20 +84,36 @@ pub async fn one(call: Call) -> Handled {
 }
 
 /// Decides or dry-runs a batch of up to 1,000 actions. Each item succeeds or fails independently.
-pub async fn batch(call: Call) -> Handled {
-    let (texts, own_deadline_ms) = split_batch(&call.body)?;
-    let own = call.own_tenant();
+pub async fn batch(mut call: Call) -> Handled {
+    let body = std::mem::take(&mut call.body);
+    let (texts, own_deadline_ms) = split_batch(&body)?;
+    let texts = texts.into_iter().map(|text| text.get().to_owned()).collect();
+    drop(body);
+
+    let caller = call.caller.clone();
+    let parse = move |texts: &[String]| decode_items(texts, caller.tenant.as_deref());
+    let ((items, shortest_ms), waited) = call.api.parse_batch(texts, submit::deadline(own_deadline_ms), parse).await?;
+    // If the batch specifies no deadline, use the shortest deadline of its items.
+    let deadline = submit::deadline(own_deadline_ms.or(shortest_ms));
+    if waited > deadline * 3 / 4 {
+        return Err(call.api.reject_expired_batch(items.len(), waited));
+    }
+
+    let answers = call.api.submit(items, deadline - waited).await;
+    let decided = answers.iter().filter_map(|answer| if let Answer::Decided(it) = answer { Some(it) } else { None });
+    Ok(with_leaders(answer::batch(&answers, call.wants_strict_status())?, &call, decided))
+}
+
+/// Decodes the items of a batch, and also returns the shortest of their deadlines in milliseconds.
+fn decode_items(texts: &[String], own_tenant: Option<&str>) -> (Vec<(Item, Mode)>, Option<u64>) {
     let mut items = Vec::with_capacity(texts.len());
     let mut shortest_ms = None::<u64>;
     for text in texts {
-        let (decoded, mode) = decode_any(text.get(), Strictness::Native, own);
+        let (decoded, mode) = decode_any(text, Strictness::Native, own_tenant);
         shortest_ms = shortest_ms.into_iter().chain(decoded.deadline_ms).min();
         items.push((decoded.item, mode));
     }
-    // If the batch specifies no deadline, use the shortest deadline of its items.
-    let answers = call.api.submit(items, submit::deadline(own_deadline_ms.or(shortest_ms))).await;
-    let decided = answers.iter().filter_map(|answer| if let Answer::Decided(it) = answer { Some(it) } else { None });
-    Ok(with_leaders(answer::batch(&answers, call.wants_strict_status())?, &call, decided))
+    (items, shortest_ms)
 }
 
 /// Adds the `Nethical-Leader` header, which lists the partition leaders that this node forwarded
