@@ -90,7 +90,7 @@ pub struct AgentState {
     job: Option<Box<EvaluationJob>>,
     /// The requests for the next jobs, in order.
     backlog: VecDeque<Envelope>,
-    /// The earliest time at which a request in the backlog may expire.
+    /// The earliest time at which a request in the backlog or in a paused session may expire.
     backlog_expires_at: Duration,
     expiry_timer: Option<ExpiryTimer>,
     /// Whether the agent's name has been added to this node's directory of agent names.
@@ -173,14 +173,14 @@ impl AgentState {
         self.backlog_expires_at = self.backlog_expires_at.min(envelope.request().expires_at);
     }
 
-    /// Starts the timer, unless the backlog is empty or the running timer fires early enough.
+    /// Starts the timer, unless no request can be waiting or the running timer fires early enough.
     fn set_expiry_timer(&mut self, myself: ActorRef<Message>) {
-        if self.backlog.is_empty() || probe::planted("backlog-not-expired") {
+        if self.backlog.is_empty() && self.paused.is_empty() || probe::planted("backlog-not-expired") {
             self.backlog_expires_at = Duration::MAX;
             return;
         }
         let expires_at = self.backlog_expires_at;
-        if self.expiry_timer.as_ref().is_some_and(|timer| timer.expires_at <= expires_at) {
+        if expires_at >= self.expiry_timer.as_ref().map_or(Duration::MAX, |timer| timer.expires_at) {
             return;
         }
 
@@ -195,9 +195,12 @@ impl AgentState {
 
     fn expire_backlog(&mut self) {
         let now = self.leader_state.now();
-        self.backlog.retain_mut(|envelope| !envelope.reject_if_expired(now));
-        let remaining = self.backlog.iter().map(|envelope| envelope.request().expires_at);
-        self.backlog_expires_at = remaining.min().unwrap_or(Duration::MAX);
+        self.backlog_expires_at = Duration::MAX;
+        for queue in self.paused.values_mut().chain([&mut self.backlog]) {
+            queue.retain_mut(|envelope| !envelope.reject_if_expired(now));
+            let remaining = queue.iter().map(|envelope| envelope.request().expires_at);
+            self.backlog_expires_at = remaining.fold(self.backlog_expires_at, Duration::min);
+        }
         self.expiry_timer = None;
     }
 
