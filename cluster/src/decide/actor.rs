@@ -240,6 +240,7 @@ impl AgentState {
             }
         }
 
+        job.has_backlog = !self.backlog.is_empty();
         let Some(job) = self.job.take_if(|job| !job.waiting.is_empty()) else { return };
         let class = JobClass {
             tenant: job.waiting[0].request().tenant.id,

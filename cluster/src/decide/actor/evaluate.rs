@@ -24,6 +24,8 @@ pub struct EvaluationJob {
     actor: ActorRef<Message>,
     /// The requests that have not been evaluated, in order.
     pub waiting: VecDeque<Envelope>,
+    /// Whether the actor had further requests that did not fit into the job.
+    pub has_backlog: bool,
     /// The evaluated requests, in order.
     pub evaluated: Vec<(Envelope, Result<Evaluation, Problem>)>,
     /// The CPU time of the last run.
@@ -48,7 +50,16 @@ impl EvaluationJob {
     /// Creates an empty job for `actor`.
     pub fn new(leader_state: Arc<LeaderState>, denials: Arc<DenialCache>, actor: ActorRef<Message>) -> Self {
         let (builder, waiting, evaluated) = Default::default();
-        Self { leader_state, denials, builder, actor, waiting, evaluated, cpu_time: Ok(Duration::ZERO) }
+        Self {
+            leader_state,
+            denials,
+            builder,
+            actor,
+            waiting,
+            has_backlog: false,
+            evaluated,
+            cpu_time: Ok(Duration::ZERO),
+        }
     }
 
     fn evaluate(&mut self, request: &ActionRequest) -> Result<Evaluation, Problem> {
@@ -101,7 +112,7 @@ impl Job for EvaluationJob {
     }
 
     fn has_remaining_work(&self) -> bool {
-        !self.waiting.is_empty()
+        self.has_backlog || !self.waiting.is_empty()
     }
 
     fn expire(&mut self, now: Duration) -> bool {

@@ -5,13 +5,13 @@
 //! and an idle tenant earns no credit.
 //!
 //! A tenant's agents each have at most two jobs, one from their actor and one from `Scheduler::run`.
-//! They are served in rounds. An agent skips one round for each full time slice that its previous job took,
+//! Each credential can add a few jobs that parse batches. The jobs are served in rounds. An agent skips one round for each full time slice that its previous job took,
 //! as in deficit round robin (Shreedhar and Varghese, 1995).
 //!
 //! A tenant is *backlogged* once it has used [`BURST_CPU_TIME_MAX`] without running out of work. This
 //! resembles the distinction between new and old flows in FQ-CoDel (RFC 8290, section 4.2).
 //!
-//! Jobs cannot be interrupted. Therefore, neither the large jobs, nor the jobs of backlogged tenants, nor one
+//! Jobs cannot be interrupted. Therefore, neither the large jobs, nor the small jobs of backlogged tenants, nor one
 //! tenant's small jobs may occupy all slots. The operating system shares the cores with the thread of the
 //! remaining slot.
 
@@ -31,6 +31,7 @@ const BURST_CPU_TIME_MAX: Duration = Duration::from_millis(20);
 pub(super) struct Slot {
     pub tenant: KeyedId,
     pub is_large: bool,
+    /// This is never set for a large job, which would keep its slot for too long at a low priority.
     pub is_backlogged: bool,
 }
 
@@ -145,7 +146,8 @@ impl FairQueue {
         }
         let tenant = self.tenants.entry(slot.tenant).or_default();
         tenant.start_tag += usage.cpu_time;
-        let has_work = usage.has_remaining_work || !tenant.subqueues.is_empty();
+        let is_running = self.occupied.iter().any(|other| other.tenant == slot.tenant);
+        let has_work = usage.has_remaining_work || is_running || !tenant.subqueues.is_empty();
         tenant.burst_cpu_time = if has_work { tenant.burst_cpu_time + usage.cpu_time } else { Duration::ZERO };
 
         // An idle tenant is remembered only while it is ahead of tenants that compete with it.
@@ -178,7 +180,7 @@ impl FairQueue {
 
 impl TenantQueue {
     fn slot(&self, tenant: KeyedId, is_large: bool) -> Slot {
-        Slot { tenant, is_large, is_backlogged: self.burst_cpu_time >= BURST_CPU_TIME_MAX }
+        Slot { tenant, is_large, is_backlogged: !is_large && self.burst_cpu_time >= BURST_CPU_TIME_MAX }
     }
 
     /// Returns the index of the subqueue with the first runnable job. `has_slot` is called with `is_large`.

@@ -107,6 +107,27 @@ fn backlogged_tenants_leave_a_slot_for_others() {
 }
 
 #[test]
+fn large_jobs_do_not_take_the_slots_of_a_backlogged_tenant() {
+    let mut queue = FairQueue::new(3);
+    push(&mut queue, 20, || JobClass { is_large: true, ..class(8) });
+    push(&mut queue, 20, || class(9));
+    for _ in 0..10 {
+        serve(&mut queue);
+    }
+
+    let mut large_slots = 0;
+    while large_slots < 2 {
+        let (slot, _) = queue.acquire().expect("a runnable job");
+        if slot.is_large {
+            large_slots += 1;
+        } else {
+            queue.release(slot, Usage { cpu_time: MS, has_remaining_work: false });
+        }
+    }
+    assert_eq!(serve(&mut queue), 9);
+}
+
+#[test]
 fn one_agent_is_backlogged_until_its_job_has_no_work_left() {
     let mut queue = FairQueue::new(3);
     let is_backlogged = [true, true, false, false].map(|has_remaining_work| {
