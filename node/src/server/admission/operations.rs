@@ -14,8 +14,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use nethical_env::keyed_semaphore::{KeyedPermit, KeyedSemaphore};
 use nethical_protocol::api::{
-    ActivatePolicy, CheckPolicy, GetApproval, GetBackup, GetStatus, ListApprovals, Operation, PutPolicy, ReplayPolicy,
-    RevokeKey, RollbackPolicy, Route, StorePolicy,
+    ActivatePolicy, CheckPolicy, GetApproval, GetBackup, GetRawLeaves, GetStatus, ListApprovals, ListEntries,
+    Operation, PutPolicy, ReplayPolicy, RevokeKey, RollbackPolicy, Route, StorePolicy,
 };
 use nethical_protocol::control::caller::{Caller, Permission};
 use nethical_protocol::error::{Code, Problem};
@@ -42,6 +42,8 @@ enum Class {
     ApprovalLists,
     ApprovalReads,
     ApprovalAnswers,
+    /// Reads of audit records in bulk, which can take seconds.
+    Searches,
     PolicyTests,
     PolicyChanges,
     Reads,
@@ -63,6 +65,7 @@ impl Class {
             (is_in(&[ListApprovals::ROUTE]), Some(Self::ApprovalLists)),
             (is_in(&[GetApproval::ROUTE]), Some(Self::ApprovalReads)),
             (needs(Permission::Approve), Some(Self::ApprovalAnswers)),
+            (is_in(&[ListEntries::ROUTE, GetRawLeaves::ROUTE]), Some(Self::Searches)),
             (is_in(&[CheckPolicy::ROUTE, ReplayPolicy::ROUTE]), Some(Self::PolicyTests)),
             (changes_policy && caller.tenant.is_some(), Some(Self::PolicyChanges)),
             (needs(Permission::Read) || needs(Permission::Review), Some(Self::Reads)),
@@ -136,7 +139,7 @@ impl Pool {
 mod tests {
     use futures::FutureExt;
 
-    use nethical_protocol::api::{ApproveAction, ListEntries, PlaceHold};
+    use nethical_protocol::api::{ApproveAction, ListHolds, PlaceHold};
     use nethical_protocol::control::caller::Role;
 
     use super::*;
@@ -159,6 +162,7 @@ mod tests {
         let routes = [
             GetStatus::ROUTE,
             ListEntries::ROUTE,
+            ListHolds::ROUTE,
             ListApprovals::ROUTE,
             ApproveAction::ROUTE,
             GetBackup::ROUTE,
@@ -166,7 +170,7 @@ mod tests {
             PutPolicy::ROUTE,
         ];
         let held = routes.map(|route| take_all(&limiter, &shop, &route));
-        assert_eq!(held.each_ref().map(Vec::len), [8, 8, 8, 8, 8, 1, 1]);
+        assert_eq!(held.each_ref().map(Vec::len), [8, 8, 8, 8, 8, 8, 1, 1]);
     }
 
     #[tokio::test]
