@@ -49,6 +49,8 @@ const CHARGE_MIN: Duration = Duration::from_micros(50);
 /// A job that finishes in less time is charged its elapsed time, because reading the thread's CPU clock
 /// takes a system call. A longer job may have been preempted.
 const ELAPSED_CHARGE_MAX: Duration = Duration::from_millis(1);
+/// The node is overloaded once a tenant has used this much CPU time without running out of work.
+const OVERLOAD_CPU_TIME: Duration = Duration::from_secs(1);
 /// How often waiting jobs are checked for expired work.
 pub const EXPIRY_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -160,6 +162,11 @@ impl Scheduler {
     /// Creates an empty send buffer for a partition's leader. It is full at `bytes_max`.
     pub fn send_buffer(&self, bytes_max: usize) -> Arc<SendBuffer> {
         Arc::new(SendBuffer { bytes: AtomicUsize::new(0), bytes_max, dispatcher: self.dispatcher.clone() })
+    }
+
+    /// Returns `true` if a tenant has had waiting jobs for several seconds without a break.
+    pub fn is_overloaded(&self) -> bool {
+        self.with_queue(|queue| queue.longest_burst()) >= Some(OVERLOAD_CPU_TIME)
     }
 
     /// Queues a job, or drops it if the node has stopped.

@@ -28,6 +28,13 @@ impl ReportRequestV1 {
         let mismatches = mismatched
             .iter()
             .map(|group| format!("the replicas of partition {group} have differed; run `nethical cluster checksum`"));
+        let overload = membership.context.scheduler.is_overloaded().then(|| {
+            format!(
+                "node {} is overloaded, so it delays or rejects the actions of its busiest tenants; \
+                 run `nethical stats --by tenant`",
+                membership.options.node
+            )
+        });
         NodeReportV1 {
             node: membership.options.node.0,
             pid: membership.options.pid,
@@ -37,7 +44,7 @@ impl ReportRequestV1 {
             ready: membership.is_ready(),
             health: membership.own_health(),
             is_test_write_pending,
-            warnings: membership.home_warning().into_iter().chain(waiting).chain(mismatches).collect(),
+            warnings: membership.home_warning().into_iter().chain(waiting).chain(mismatches).chain(overload).collect(),
             settings: local_settings::of(&membership.options),
             outages: membership.outages(),
             detector: membership.context.detector.status(),

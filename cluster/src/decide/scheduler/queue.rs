@@ -81,6 +81,12 @@ impl FairQueue {
         self.tenants.values().any(|tenant| !tenant.subqueues.is_empty())
     }
 
+    /// Returns the most CPU time that a tenant with waiting jobs has used since it last ran out of work.
+    pub(super) fn longest_burst(&self) -> Duration {
+        let waiting = self.tenants.values().filter(|tenant| !tenant.subqueues.is_empty());
+        waiting.map(|tenant| tenant.burst_cpu_time).max().unwrap_or_default()
+    }
+
     pub(super) fn push(&mut self, class: JobClass, job: Box<dyn Job>) {
         let JobClass { tenant, is_large, send_buffer, previous_cpu_time } = class;
         let tenant = self.tenants.entry(tenant).or_default();

@@ -56,6 +56,7 @@ fn tenants_share_cpu_time_equally_and_earn_no_credit_while_idle() {
     let mut queue = FairQueue::new(3);
     push(&mut queue, 1_000, || class(9));
     assert!((0..500).all(|_| serve(&mut queue) == 9));
+    assert_eq!(queue.longest_burst(), 4_500 * MS);
 
     push(&mut queue, 1_000, || class(1));
     let order: Vec<u8> = (0..101).map(|_| serve(&mut queue)).collect();
