@@ -64,6 +64,10 @@ pub const PLANTED: &[(&str, &str)] = &[
         "The replica that has waiting callers applies an entry with a later timestamp than the other replicas.",
     ),
     ("stale-evaluation-accepted", "An evaluation that used an outdated policy or agent state is accepted."),
+    (
+        "clock-majority-of-all-members",
+        "A new leader needs the clocks of a majority of all members, including non-voters.",
+    ),
     ("log-time-from-wall-clock", "Entries are timestamped with the leader's uncorrected wall clock."),
     (
         "expiry-from-unchecked-clock",

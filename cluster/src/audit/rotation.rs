@@ -335,7 +335,7 @@ async fn retire(
     old: &ClusterKey,
     log_ns: u64,
 ) -> Result<ReconcileResult, Problem> {
-    let now_ns = rotation.clock_monitor.now_ns(&*rotation.env.clock, rotation.topology.size()).unwrap_or(0).max(log_ns);
+    let now_ns = rotation.clock_monitor.now_ns(&*rotation.env.clock, &[]).unwrap_or(0).max(log_ns);
     if old.retires_ns.is_none_or(|until_ns| now_ns < until_ns) {
         return Ok(ReconcileResult::Idle);
     }

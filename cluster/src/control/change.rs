@@ -68,15 +68,14 @@ impl ChangeRequestV1 {
     }
 }
 
-/// Returns the timestamp for a change, taken from this node's clock if a quorum of nodes agrees
+/// Returns the timestamp for a change, taken from this node's clock if a quorum of voters agrees
 /// with that clock.
 ///
 /// If the clock is unreliable, this function fails for a change that has an expiry. With a wrong
 /// timestamp, a temporary hold could expire before it is acknowledged. A permanent change does not
 /// depend on the time, so it succeeds with the timestamp 0.
-fn stamp(client: &ControlClient, change: &ControlCommandV1) -> Result<u64, Problem> {
+fn stamp(client: &ControlClient, control: &ControlReplica, change: &ControlCommandV1) -> Result<u64, Problem> {
     let clock = &*client.env.clock;
-    let nodes = client.topology.size();
     let needs_time = match change {
         ControlCommandV1::PlaceHold(spec) => spec.ttl_s > 0,
         ControlCommandV1::PutGrant { .. } | ControlCommandV1::StartSession(_) => true,
@@ -87,7 +86,7 @@ fn stamp(client: &ControlClient, change: &ControlCommandV1) -> Result<u64, Probl
         ControlCommandV1::PutCredential { ttl_s, replaces, .. } => *ttl_s > 0 || replaces.is_some(),
         _ => false,
     };
-    match client.clock_monitor.now_ns(clock, nodes) {
+    match client.clock_monitor.now_ns(clock, &control.group.progress().voters) {
         Err(_) if probe::planted("expiry-from-unchecked-clock") => Ok(clock.wall_ns()),
         Err(problem) if needs_time => Err(problem),
         stamp => Ok(stamp.unwrap_or(0)),
@@ -102,7 +101,7 @@ pub(crate) async fn propose_as_leader(
     by: &str,
     change: ControlCommandV1,
 ) -> Result<ControlAck, Problem> {
-    let now_ns = stamp(client, &change)?;
+    let now_ns = stamp(client, control, &change)?;
     let awaited = change.awaited();
     let entry = ControlEntryV1::Change(ChangeV1 { now_ns, by: by.to_owned(), change });
     let unknown = || {

@@ -149,7 +149,7 @@ pub(super) async fn confirm(membership: &Membership) -> Confirmed {
 
 impl ConfirmClockRequestV1 {
     pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> ConfirmClockResponseV1 {
-        if membership.clock_monitor.check_gap(&*membership.env.clock, membership.topology.size()).is_ok() {
+        if membership.clock_monitor.check_gap(&*membership.env.clock).is_ok() {
             return ConfirmClockResponseV1 { partitions: Vec::new() };
         }
         tracing::warn!(time = rfc3339(self.wall_ns), "an operator has confirmed that the clock is correct");

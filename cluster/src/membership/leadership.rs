@@ -158,7 +158,9 @@ impl LeadershipRound {
         }
         let leads_since = *self.leads_since.get_or_insert(now);
 
-        let own_health = membership.own_health();
+        let mut own_health = membership.own_health();
+        own_health.is_clock_skewed |=
+            membership.clock_monitor.check_skew(&*membership.env.clock, &progress.voters).is_err();
         let health = membership.replicas.has_quorum(group).then_some(&own_health);
         let inbound = membership.check_inbound().is_err().then_some(Unfit::InboundBlocked);
         if let Some(unfit) = assess(health, &own_health, |node| hosts_replica(progress, node)).max(inbound) {
@@ -235,7 +237,7 @@ fn candidates(membership: &Membership, group: &Group, progress: &Progress, index
         if let Some(health) = &mut health {
             // A node that reaches few peers cannot detect that its own clock is wrong. While no
             // majority of the clocks agrees, no successor is fit, because none can begin a term.
-            health.is_clock_skewed |= !membership.clock_monitor.trusts(node, clock, membership.topology.size());
+            health.is_clock_skewed |= !membership.clock_monitor.trusts(node, clock, &progress.voters);
         }
 
         let matched = progress.matched.get(&replica).copied();

@@ -83,7 +83,7 @@ fn report(membership: &Membership, group: &Group, starting: Option<State>, is_st
     let waits = if is_stalled {
         "has a stalled disk".to_owned()
     } else if health.is_clock_skewed {
-        // The replica still votes, but a new leader also needs a majority of clocks that agree.
+        // The replica still votes, but a new leader also needs a majority of the voters' clocks to agree.
         "has a wrong clock".to_owned()
     } else if membership.replicas.refuses_appends(id) {
         FULL.to_owned()

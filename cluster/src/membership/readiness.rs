@@ -104,19 +104,11 @@ impl Membership {
         }
     }
 
-    /// Returns an explanation if no majority of the clocks is known to agree, so that this node
-    /// cannot begin a term as leader.
-    pub(super) fn missing_clocks(&self) -> Option<String> {
-        self.clock_monitor.missing_quorum(&*self.env.clock, self.topology.size())
-    }
-
-    /// Compares this node's clock with the clocks of its peers. The check still passes if too few
-    /// peers have reported their time, because a node that is already a leader keeps making
-    /// decisions in that case.
+    /// Compares this node's clock with the clocks of the control group's voters.
     fn check_clock(&self) -> Result<String, String> {
         self.context.check_clock().map_err(|problem| problem.detail)?;
-        self.clock_monitor.check_gap(&*self.env.clock, self.topology.size()).map_err(|problem| problem.detail)?;
-        Ok(self.missing_clocks().unwrap_or_else(|| "agrees with the other nodes".to_owned()))
+        self.clock_monitor.check_gap(&*self.env.clock).map_err(|problem| problem.detail)?;
+        Ok("no majority of the voters disagrees".to_owned())
     }
 
     fn settled_partitions(&self) -> Vec<Arc<PartitionReplica>> {

@@ -90,9 +90,6 @@ fn refusal(membership: &Membership, group: &Group) -> Option<String> {
     let obstacle = || replica.obstacle.lock().clone().map(|problem| problem.detail);
     match replica.leader_state() {
         Some(leader_state) => leader_state.check_may_decide().err().map(|problem| problem.detail),
-        None => membership
-            .missing_clocks()
-            .or_else(obstacle)
-            .or_else(|| Some("the leader has not started making decisions yet".to_owned())),
+        None => obstacle().or_else(|| Some("the leader has not started making decisions yet".to_owned())),
     }
 }

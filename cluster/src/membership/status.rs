@@ -97,7 +97,7 @@ where
 /// Describes the failures that the cluster can survive, and returns the status of each home.
 ///
 /// Only healthy voters and working links count. A node with a wrong clock counts as failed, because
-/// a new leader needs a majority of clocks that agree. A quorum of healthy voters is not enough if the
+/// a new leader needs a majority of the voters' clocks to agree. A quorum of healthy voters is not enough if the
 /// group still makes no decisions, for example because its leader cannot read the backup.
 fn fault_tolerance(topology: &Topology, nodes: &[NodeStatus], groups: &[PartitionStatus]) -> (String, Vec<HomeStatus>) {
     let works = |node: &NodeStatus| node.answers() && node.fault != Some(NodeFault::ClockSkew);

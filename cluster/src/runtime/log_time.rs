@@ -3,9 +3,11 @@
 //!
 //! One rule decides which clocks are reliable. Each clock is an interval: its offset from this
 //! node's clock, ± half of the probe's round trip, ± a tolerance. Marzullo's algorithm
-//! reduces these intervals to the *agreed interval*, on which a majority of the members agree. A
-//! clock is *trusted* if its interval overlaps the agreed interval. Without a majority there is no
-//! agreed interval, and no clock is trusted.
+//! reduces these intervals to the *agreed interval*, on which a majority of the control group's
+//! voters agree. A clock is *trusted* if its interval overlaps the agreed interval.
+//!
+//! A node that has no such majority, for example in a region that is cut off, uses the voters of the
+//! group that it leads instead. The clocks therefore need no quorum besides those of Raft.
 //!
 //! A leader begins a Raft term only with a trusted clock. Within the term, log time advances with
 //! the monotonic clock, and follows the wall clock only while that clock is trusted. It is slewed
@@ -16,7 +18,8 @@
 //! undo. A multi-node cluster therefore makes a large forward jump only after an operator has
 //! confirmed it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -28,7 +31,6 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
 use nethical_protocol::time::rfc3339;
-use nethical_protocol::topology::survival::has_clock_quorum;
 use nethical_protocol::{probe, sometimes};
 
 use crate::runtime::marzullo::{self, Interval};
@@ -53,8 +55,16 @@ const PROBE_AGE_MAX: Duration = Duration::from_secs(2);
 /// Retry delay suggested to callers while this node's clock is unreliable, in milliseconds.
 const OFF_RETRY_MS: u64 = 5_000;
 
+/// Returns the nodes that currently have the voters of a Raft group.
+pub type Voters = Box<dyn Fn() -> Vec<NodeId> + Send + Sync>;
+
 /// Tracks the wall clocks of the other nodes and compares this node's clock with them.
+///
+/// The parameter `voters` of its methods lists the voters of the group that needs the time. It is
+/// empty if the time is not needed for a particular group.
 pub struct ClockMonitor {
+    node: NodeId,
+    control_voters: Voters,
     probes: Mutex<BTreeMap<NodeId, Probe>>,
     /// Largest forward jump of log time that does not need an operator's confirmation. 0 means no
     /// limit.
@@ -78,10 +88,12 @@ struct Probe {
 }
 
 impl ClockMonitor {
-    /// Creates a monitor that allows log time to jump forward by up to `jump_max_s` seconds. 0 means
-    /// no limit.
-    pub fn new(jump_max_s: u64) -> Self {
+    /// Creates the monitor of `node`, which allows log time to jump forward by up to `jump_max_s`
+    /// seconds. 0 means no limit.
+    pub fn new(node: NodeId, control_voters: Voters, jump_max_s: u64) -> Self {
         Self {
+            node,
+            control_voters,
             probes: Mutex::default(),
             jump_max_ns: jump_max_s.saturating_mul(1_000_000_000),
             latest_ns: AtomicU64::new(0),
@@ -112,13 +124,13 @@ impl ClockMonitor {
 
     /// Fails with `clock-uncertain` if this node's clock is ahead of the latest log time by more
     /// than the permitted jump. Such a jump could mean that the clocks of all nodes are wrong.
-    pub fn check_gap(&self, clock: &dyn Clock, cluster_nodes: usize) -> Result<(), Problem> {
-        self.check_gap_to(clock.wall_ns(), cluster_nodes)
+    pub fn check_gap(&self, clock: &dyn Clock) -> Result<(), Problem> {
+        self.check_gap_to(clock.wall_ns())
     }
 
-    fn check_gap_to(&self, wall_ns: u64, cluster_nodes: usize) -> Result<(), Problem> {
+    fn check_gap_to(&self, wall_ns: u64) -> Result<(), Problem> {
         let latest_ns = self.latest_ns.load(Ordering::Relaxed);
-        if cluster_nodes <= 1
+        if self.is_only_clock()
             || self.jump_max_ns == 0
             || latest_ns == 0
             || wall_ns.saturating_sub(latest_ns) <= self.jump_max_ns
@@ -131,6 +143,12 @@ impl ClockMonitor {
              Correct the clocks or, if they are right, run `nethical cluster confirm clock`"
         );
         Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(OFF_RETRY_MS))
+    }
+
+    /// Returns `true` if this node is the control group's only voter, so that no other clock can
+    /// outvote its own.
+    fn is_only_clock(&self) -> bool {
+        (self.control_voters)() == [self.node]
     }
 
     /// Records a reading of a peer's wall clock. `sent` and `answered` are the monotonic times at
@@ -146,18 +164,17 @@ impl ClockMonitor {
     ///
     /// Fails with `clock-uncertain` if this node's clock is not trusted, or if it is ahead of log
     /// time by more than the permitted jump.
-    pub fn now_ns(&self, clock: &dyn Clock, cluster_nodes: usize) -> Result<u64, Problem> {
+    pub fn now_ns(&self, clock: &dyn Clock, voters: &[NodeId]) -> Result<u64, Problem> {
         let reading = Reading::of(clock);
-        let (agreed, known) = self.agreed(reading, cluster_nodes);
-        let Some(agreed) = agreed else {
-            sometimes!(!has_clock_quorum(known, cluster_nodes), "a node had too few clock samples to lead");
-            sometimes!(has_clock_quorum(known, cluster_nodes), "no majority of the clocks agreed");
-            return Err(Problem::new(Code::ClockUncertain, no_majority(known, cluster_nodes)).retry_after_ms(500));
-        };
+        let agreed = self.agreed(reading, voters).map_err(|missing| {
+            sometimes!(!missing.has_enough_clocks(), "a node had too few clock samples to lead");
+            sometimes!(missing.has_enough_clocks(), "no majority of the clocks agreed");
+            Problem::new(Code::ClockUncertain, missing.to_string()).retry_after_ms(500)
+        })?;
 
         sometimes!(!agreed.overlaps(OWN), "a node's clock was too far off to lead");
         check_own(agreed)?;
-        self.check_gap_to(reading.wall_ns, cluster_nodes)?;
+        self.check_gap_to(reading.wall_ns)?;
 
         // A slow probe widens the range of trusted clocks. Staying inside the agreed interval
         // limits how much of a barely trusted clock's error reaches log time.
@@ -165,42 +182,48 @@ impl ClockMonitor {
         Ok(u64::try_from(i128::from(reading.wall_ns) + offset_ns).unwrap_or(reading.wall_ns))
     }
 
-    /// Returns an explanation if there is no agreed interval, so that no term can begin.
-    pub fn missing_quorum(&self, clock: &dyn Clock, cluster_nodes: usize) -> Option<String> {
-        let (agreed, known) = self.agreed(Reading::of(clock), cluster_nodes);
-        agreed.is_none().then(|| no_majority(known, cluster_nodes))
-    }
-
     /// Fails with `clock-uncertain` if this node's clock is outside the agreed interval. Succeeds
     /// if there is no agreed interval, because it is then unknown which clock is wrong.
-    pub fn check_skew(&self, clock: &dyn Clock, cluster_nodes: usize) -> Result<(), Problem> {
-        let (agreed, _) = self.agreed(Reading::of(clock), cluster_nodes);
-        agreed.map_or(Ok(()), check_own)
+    pub fn check_skew(&self, clock: &dyn Clock, voters: &[NodeId]) -> Result<(), Problem> {
+        self.agreed(Reading::of(clock), voters).map_or(Ok(()), check_own)
     }
 
     /// Returns `true` if the clock of `peer` overlaps the agreed interval. Returns `false` if that
     /// clock is unknown or there is no agreed interval.
-    pub fn trusts(&self, peer: NodeId, clock: &dyn Clock, cluster_nodes: usize) -> bool {
+    pub fn trusts(&self, peer: NodeId, clock: &dyn Clock, voters: &[NodeId]) -> bool {
         let reading = Reading::of(clock);
-        let (agreed, _) = self.agreed(reading, cluster_nodes);
+        let agreed = self.agreed(reading, voters).ok();
         let interval = self.probes.lock().get(&peer).and_then(|probe| self.interval_of(probe, reading));
         agreed.zip(interval).is_some_and(|(agreed, interval)| agreed.overlaps(interval))
     }
 
-    /// Returns the agreed interval, relative to this node's clock, and the number of known clocks.
-    fn agreed(&self, reading: Reading, cluster_nodes: usize) -> (Option<Interval>, usize) {
-        let intervals: Vec<Interval> =
-            self.probes.lock().values().filter_map(|probe| self.interval_of(probe, reading)).chain([OWN]).collect();
-        let known = intervals.len();
+    /// Returns the agreed interval, relative to this node's clock.
+    fn agreed(&self, reading: Reading, voters: &[NodeId]) -> Result<Interval, NoMajority> {
+        if probe::planted("clock-majority-of-all-members") {
+            let members: Vec<NodeId> = self.probes.lock().keys().copied().chain([self.node]).collect();
+            return self.majority_of(&members, reading);
+        }
 
-        // The quorum must also be a majority of the known clocks. In a two-node cluster, one clock
-        // is therefore enough only while the other one is unknown.
-        let smallest = if probe::planted("expiry-without-clock-quorum") {
-            Some(1)
-        } else {
-            (known / 2 + 1..=known).find(|count| has_clock_quorum(*count, cluster_nodes))
+        let of_control = self.majority_of(&(self.control_voters)(), reading);
+        // A group with one voter would only compare this node's clock with itself.
+        if of_control.is_ok() || voters.len() < 2 {
+            return of_control;
+        }
+        self.majority_of(voters, reading)
+    }
+
+    /// Returns the interval on which the clocks of a majority of `voters` agree.
+    fn majority_of(&self, voters: &[NodeId], reading: Reading) -> Result<Interval, NoMajority> {
+        // A node has two voters while one of its replicas replaces another.
+        let voters: BTreeSet<NodeId> = voters.iter().copied().collect();
+        let probes = self.probes.lock();
+        let interval_of = |node: &NodeId| {
+            if *node == self.node { Some(OWN) } else { self.interval_of(probes.get(node)?, reading) }
         };
-        (smallest.and_then(|quorum| marzullo::intersect(&intervals, quorum)), known)
+        let intervals: Vec<Interval> = voters.iter().filter_map(interval_of).collect();
+
+        let quorum = if probe::planted("expiry-without-clock-quorum") { 1 } else { voters.len() / 2 + 1 };
+        marzullo::intersect(&intervals, quorum).ok_or(NoMajority { known: intervals.len(), voters: voters.len() })
     }
 
     /// Returns the interval of a peer's clock relative to this node's clock, or `None` if the probe
@@ -238,15 +261,30 @@ impl Reading {
     }
 }
 
-/// Explains why there is no agreed interval, given the number of known clocks.
-fn no_majority(known: usize, cluster_nodes: usize) -> String {
-    if has_clock_quorum(known, cluster_nodes) {
-        format!(
-            "the current time is uncertain: {known} of {cluster_nodes} nodes have reported their clocks, but no \
-             majority of the nodes agree to within {CLOCK_ERROR_MS_MAX} ms; check the nodes' clocks"
+/// The reason why there is no agreed interval.
+struct NoMajority {
+    /// Number of voters whose clocks are known.
+    known: usize,
+    voters: usize,
+}
+
+impl NoMajority {
+    fn has_enough_clocks(&self) -> bool {
+        self.known > self.voters / 2
+    }
+}
+
+impl fmt::Display for NoMajority {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { known, voters } = self;
+        if !self.has_enough_clocks() {
+            return write!(formatter, "only {known} of {voters} voters have reported their clocks");
+        }
+        write!(
+            formatter,
+            "the current time is uncertain: {known} of {voters} voters have reported their clocks, but no majority of \
+             the voters agree to within {CLOCK_ERROR_MS_MAX} ms; check the nodes' clocks"
         )
-    } else {
-        format!("only {known} of {cluster_nodes} nodes have reported their clocks; a new leader needs a majority")
     }
 }
 
@@ -260,7 +298,7 @@ fn check_own(agreed: Interval) -> Result<(), Problem> {
     let way = if offset_ms < 0 { "ahead of" } else { "behind" };
     let by_ms = offset_ms.abs();
     let detail =
-        format!("this node's clock is {by_ms} ms {way} the majority of the nodes (maximum {CLOCK_ERROR_MS_MAX} ms)");
+        format!("this node's clock is {by_ms} ms {way} the majority of the voters (maximum {CLOCK_ERROR_MS_MAX} ms)");
     Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(OFF_RETRY_MS))
 }
 
@@ -273,21 +311,16 @@ pub struct LogTimeStamper {
     /// The monotonic time of the last comparison with the agreed interval.
     corrected_at: Duration,
     monitor: Arc<ClockMonitor>,
-    cluster_nodes: Box<dyn Fn() -> usize + Send + Sync>,
+    voters: Voters,
 }
 
 impl LogTimeStamper {
-    /// Begins a term. `last_ns` is the latest applied log time, and `cluster_nodes` returns the
-    /// current number of members. Fails with `clock-uncertain` if [`ClockMonitor::now_ns`] fails,
+    /// Begins a term. `last_ns` is the latest applied log time, and `voters` returns the
+    /// partition's current voters. Fails with `clock-uncertain` if [`ClockMonitor::now_ns`] fails,
     /// or if log time is ahead of this node's clock by more than the permitted clock error.
-    pub fn begin(
-        last_ns: u64,
-        monitor: Arc<ClockMonitor>,
-        cluster_nodes: impl Fn() -> usize + Send + Sync + 'static,
-        clock: &dyn Clock,
-    ) -> Result<Self, Problem> {
+    pub fn begin(last_ns: u64, monitor: Arc<ClockMonitor>, voters: Voters, clock: &dyn Clock) -> Result<Self, Problem> {
         monitor.record_past_time(last_ns);
-        let base_ns = monitor.now_ns(clock, cluster_nodes())?;
+        let base_ns = monitor.now_ns(clock, &voters())?;
         let ahead_ms = last_ns.saturating_sub(base_ns) / 1_000_000;
         if ahead_ms > CLOCK_ERROR_MS_MAX {
             sometimes!(true, "log time was ahead of a new leader's clock");
@@ -298,9 +331,8 @@ impl LogTimeStamper {
             );
             return Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(ahead_ms));
         }
-        let cluster_nodes = Box::new(cluster_nodes);
         let at = clock.now();
-        Ok(Self { last_ns, estimate_ns: base_ns, at, corrected_at: at, monitor, cluster_nodes })
+        Ok(Self { last_ns, estimate_ns: base_ns, at, corrected_at: at, monitor, voters })
     }
 
     /// Returns the next timestamp, in nanoseconds since the Unix epoch. Timestamps are strictly
@@ -329,7 +361,7 @@ impl LogTimeStamper {
     fn correct(&mut self, clock: &dyn Clock) {
         let elapsed = self.at.saturating_sub(self.corrected_at);
         self.corrected_at = self.at;
-        let Ok(now_ns) = self.monitor.now_ns(clock, (self.cluster_nodes)()) else { return };
+        let Ok(now_ns) = self.monitor.now_ns(clock, &(self.voters)()) else { return };
 
         if now_ns.saturating_sub(self.estimate_ns) > CLOCK_ERROR_NS_MAX && !probe::planted("log-time-stays-behind") {
             self.estimate_ns = now_ns;
@@ -405,51 +437,78 @@ mod tests {
         }
     }
 
-    /// Returns the monitor of node 1 after one round of probes at [`DAWN_NS`].
-    fn monitor_with(peers_ms: &[i64]) -> Arc<ClockMonitor> {
-        let monitor = Arc::new(ClockMonitor::new(14 * 86_400));
+    fn nodes(ids: &[u64]) -> Vec<NodeId> {
+        ids.iter().copied().map(NodeId).collect()
+    }
+
+    /// Returns the monitor of node 1 after one round of probes at [`DAWN_NS`]. `control` lists the
+    /// control group's voters.
+    fn monitor_of(control: &[u64], peers_ms: &[i64]) -> Arc<ClockMonitor> {
+        let control = nodes(control);
+        let monitor = Arc::new(ClockMonitor::new(NodeId(1), Box::new(move || control.clone()), 14 * 86_400));
         probe_peers(&monitor, 0, peers_ms);
         monitor
     }
 
+    /// Like [`monitor_of`], for a control group on nodes 1 to 3.
+    fn monitor_with(peers_ms: &[i64]) -> Arc<ClockMonitor> {
+        monitor_of(&[1, 2, 3], peers_ms)
+    }
+
     /// Returns the ids of the nodes whose clocks node 1 trusts.
-    fn trusted(own_ms: i64, peers_ms: &[i64], nodes: usize) -> Vec<u64> {
+    fn trusted(own_ms: i64, peers_ms: &[i64]) -> Vec<u64> {
         let monitor = monitor_with(peers_ms);
         let clock = at(0, own_ms);
-        let own = monitor.now_ns(&clock, nodes).is_ok().then_some(1);
-        let peers = (2..=nodes as u64).filter(|node| monitor.trusts(NodeId(*node), &clock, nodes));
+        let own = monitor.now_ns(&clock, &[]).is_ok().then_some(1);
+        let peers = (2..=4).filter(|node| monitor.trusts(NodeId(*node), &clock, &[]));
         own.into_iter().chain(peers).collect()
     }
 
     #[test]
     fn one_wrong_clock_is_outvoted() {
-        assert_eq!(trusted(0, &[40, 900], 3), [1, 2]);
-        assert_eq!(trusted(-5_000, &[40, 0], 3), [2, 3], "a skewed node can still pick a leader");
-        assert_eq!(trusted(0, &[0, 0, -HOUR_MS], 4), [1, 2, 3]);
-        assert_eq!(trusted(60, &[0, -240], 3), [1, 2, 3], "node 3 cannot make node 1 look wrong");
+        assert_eq!(trusted(0, &[40, 900]), [1, 2]);
+        assert_eq!(trusted(-5_000, &[40, 0]), [2, 3], "a skewed node can still pick a leader");
+        assert_eq!(trusted(0, &[0, 0, -HOUR_MS]), [1, 2, 3]);
+        assert_eq!(trusted(60, &[0, -240]), [1, 2, 3], "node 3 cannot make node 1 look wrong");
 
-        let problem = monitor_with(&[0, 0]).check_skew(&at(0, 5_000), 3).expect_err("it is wrong");
+        let problem = monitor_with(&[0, 0]).check_skew(&at(0, 5_000), &[]).expect_err("it is wrong");
         assert!(problem.detail.contains("5000 ms ahead of the majority"), "{problem}");
     }
 
     #[test]
     fn an_unreachable_node_does_not_affect_the_other_clocks() {
-        assert_eq!(trusted(0, &[250], 3), [1, 2]);
+        assert_eq!(trusted(0, &[250]), [1, 2]);
+    }
+
+    #[test]
+    fn members_without_a_vote_are_not_needed_and_cannot_outvote_the_voters() {
+        let monitor = monitor_with(&[0, 0, HOUR_MS, HOUR_MS, HOUR_MS, HOUR_MS]);
+        assert_eq!(monitor.now_ns(&at(0, 0), &[]), Ok(DAWN_NS));
+
+        probe_peers(&monitor, 5, &[0]);
+        assert_eq!(monitor.now_ns(&at(5, 0), &[]), Ok(at(5, 0).1), "two of the seven members are reachable");
+    }
+
+    #[test]
+    fn a_partition_uses_its_own_voters_only_without_a_majority_of_the_control_group() {
+        let cut_off = monitor_of(&[1, 4, 5], &[0, 0]);
+        assert_eq!(cut_off.now_ns(&at(0, 0), &nodes(&[1, 2, 3])), Ok(DAWN_NS));
+        assert!(cut_off.check_skew(&at(0, HOUR_MS), &nodes(&[1, 2, 3])).is_err());
+        assert!(cut_off.now_ns(&at(0, 0), &nodes(&[1])).is_err(), "a clock cannot confirm itself");
+
+        let wrong_region = monitor_of(&[1, 4, 5], &[HOUR_MS, HOUR_MS, 0, 0]);
+        assert!(wrong_region.now_ns(&at(0, HOUR_MS), &nodes(&[1, 2, 3])).is_err());
     }
 
     #[test]
     fn of_two_disagreeing_clocks_neither_begins_a_term_and_neither_is_skewed() {
-        for (nodes, peer_ms) in [(2, 251), (2, -251), (3, HOUR_MS), (3, -HOUR_MS)] {
+        for peer_ms in [251, -251, HOUR_MS, -HOUR_MS] {
             let monitor = monitor_with(&[peer_ms]);
-            assert!(monitor.check_skew(&at(0, 0), nodes).is_ok());
-            assert!(monitor.missing_quorum(&at(0, 0), nodes).is_some_and(|why| why.contains("no majority")));
-            assert!(LogTimeStamper::begin(0, monitor, move || nodes, &at(0, 0)).is_err());
-        }
-    }
+            assert!(monitor.check_skew(&at(0, 0), &[]).is_ok());
 
-    #[test]
-    fn one_clock_is_enough_only_in_a_cluster_of_one_or_two_nodes() {
-        assert_eq!([1, 2, 3].map(|nodes| monitor_with(&[]).now_ns(&at(0, 0), nodes).is_ok()), [true, true, false]);
+            let refused = LogTimeStamper::begin(0, monitor, Box::new(Vec::new), &at(0, 0));
+            assert!(refused.is_err_and(|problem| problem.detail.contains("no majority")));
+        }
     }
 
     #[test]
@@ -459,35 +518,35 @@ mod tests {
             // The peers are 100 ms ahead, and the requests were delayed but the responses were not.
             monitor.probed(NodeId(peer), at(1, 100).1, Duration::from_millis(520), Duration::from_secs(1));
         }
-        assert_eq!(monitor.now_ns(&at(1, 0), 3), Ok(at(1, 0).1));
+        assert_eq!(monitor.now_ns(&at(1, 0), &[]), Ok(at(1, 0).1));
     }
 
     #[test]
     fn a_barely_trusted_clock_is_clamped_to_the_agreed_interval() {
-        assert_eq!(monitor_with(&[0, 0]).now_ns(&at(0, 240), 3), Ok(DAWN_NS + 125 * MS_NS));
+        assert_eq!(monitor_with(&[0, 0]).now_ns(&at(0, 240), &[]), Ok(DAWN_NS + 125 * MS_NS));
     }
 
     #[test]
     fn a_wall_clock_that_jumps_after_the_probes_is_rejected() {
         let monitor = monitor_with(&[0, 0]);
-        assert_eq!(monitor.now_ns(&at(1, 0), 3), Ok(DAWN_NS + SECOND_NS));
-        assert_eq!(monitor.now_ns(&at(1, 60_000), 3).expect_err("it is a minute ahead").code, Code::ClockUncertain);
+        assert_eq!(monitor.now_ns(&at(1, 0), &[]), Ok(DAWN_NS + SECOND_NS));
+        assert_eq!(monitor.now_ns(&at(1, 60_000), &[]).expect_err("it is a minute ahead").code, Code::ClockUncertain);
     }
 
     #[test]
     fn a_stale_probe_of_a_wrong_clock_does_not_confirm_another_wrong_clock() {
         let monitor = monitor_with(&[0, 40_000]);
         probe_peers(&monitor, 3, &[0]);
-        assert!(monitor.now_ns(&at(3, 40_000), 3).is_err());
+        assert!(monitor.now_ns(&at(3, 40_000), &[]).is_err());
     }
 
     #[test]
     fn clocks_that_agree_on_a_date_far_ahead_need_operator_confirmation() {
         let after = |days: i64, nodes: usize| {
             let ahead_ms = days * 24 * HOUR_MS;
-            let monitor = monitor_with(&[ahead_ms; 2][..nodes - 1]);
+            let monitor = monitor_of(&[1, 2, 3][..nodes], &[ahead_ms; 2][..nodes - 1]);
             monitor.record_past_time(DAWN_NS);
-            (monitor.now_ns(&at(0, ahead_ms), nodes), monitor)
+            (monitor.now_ns(&at(0, ahead_ms), &[]), monitor)
         };
         assert_eq!(after(4, 3).0, Ok(DAWN_NS + 4 * DAY_NS));
         assert_eq!(after(365, 1).0, Ok(DAWN_NS + 365 * DAY_NS));
@@ -495,12 +554,13 @@ mod tests {
         let (result, monitor) = after(365, 3);
         assert!(result.is_err_and(|problem| problem.detail.contains("nethical cluster confirm clock")));
         monitor.record_past_time(DAWN_NS + 365 * DAY_NS);
-        assert!(monitor.now_ns(&at(0, 365 * 24 * HOUR_MS), 3).is_ok());
+        assert!(monitor.now_ns(&at(0, 365 * 24 * HOUR_MS), &[]).is_ok());
     }
 
     /// Begins a term at [`DAWN_NS`] in a cluster whose clocks are all correct.
     fn term(nodes: usize) -> LogTimeStamper {
-        LogTimeStamper::begin(DAWN_NS - 1, monitor_with(&[0; 2][..nodes - 1]), move || nodes, &at(0, 0)).unwrap()
+        let monitor = monitor_of(&[1, 2, 3][..nodes], &[0; 2][..nodes - 1]);
+        LogTimeStamper::begin(DAWN_NS - 1, monitor, Box::new(Vec::new), &at(0, 0)).unwrap()
     }
 
     /// Stamps an entry `second` seconds into a [`term`], with the leader's and the peers' clocks

@@ -239,12 +239,6 @@ impl TopologyWatch {
             .placement(group)
             .is_some_and(|placement| placement.is_open && placement.is_settled && placement.wanted.contains(&own))
     }
-
-    /// Returns the number of active members. A new leader needs clock readings from a majority of
-    /// them.
-    pub fn size(&self) -> usize {
-        self.now().active().count()
-    }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use nethical_audit::keys::Keyring;
 use nethical_audit_store::IndexCache;
 use nethical_audit_store::text::file::TextIndexes;
 use nethical_env::Env;
+use nethical_protocol::ids::GroupId;
 use nethical_protocol::limits::INDEX_CACHE_BYTES_MAX;
 use nethical_protocol::topology::Topology;
 use nethical_raft::wal::{OnFatal, Wal};
@@ -157,7 +158,9 @@ impl NodeHandles {
         let active_tenants = Arc::<ActiveTenants>::default();
         let pools = Pools { normal: env.evaluation_pool.clone(), low_priority: env.low_priority_pool.clone() };
         let scheduler = Scheduler::start(&env.scope, env.clock.clone(), pools, active_tenants.clone());
-        let clock_monitor = Arc::new(ClockMonitor::new(options.clock_jump_max_s));
+        let known = topology.clone();
+        let control_voters = Box::new(move || known.placed(GroupId::CONTROL));
+        let clock_monitor = Arc::new(ClockMonitor::new(options.node, control_voters, options.clock_jump_max_s));
         let machine = Arc::<MachineStatus>::default();
         let index_cache = IndexCache::new(INDEX_CACHE_BYTES_MAX);
         let repository = Repository::of_node(&env, &options, &keyring);

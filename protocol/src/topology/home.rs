@@ -20,8 +20,7 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
-use super::survival::has_clock_quorum;
-use super::{Member, Topology};
+use super::Topology;
 use crate::control::{Redaction, TenantSpec};
 use crate::ids::{GroupId, NodeId, Slot};
 use crate::limits::{HOMES_MAX, SLOTS};
@@ -402,23 +401,6 @@ impl Topology {
             return refusal(format!(
                 "this requires nodes in {FAILURE_DOMAINS_MIN} {what}s{place}, but the home can use only {found}"
             ));
-        }
-        // Before a new leader can make decisions, it must compare its clock with a majority of all
-        // members. This includes members in regions that may not store the home's data.
-        let members: Vec<&Member> = self.staying().filter(|member| Some(member.node) != without).collect();
-        for Member { region, zone, .. } in &members {
-            let fails =
-                |other: &&&Member| other.region == *region && (goal == SurvivalGoal::Region || other.zone == *zone);
-            let lost = members.iter().filter(fails).count();
-            let all = members.len();
-            let is_domain = goal == SurvivalGoal::Region || !zone.is_empty();
-            if is_domain && !has_clock_quorum(all - lost, all) {
-                let zone = if goal == SurvivalGoal::Zone { format!("zone {zone} of ") } else { String::new() };
-                return refusal(format!(
-                    "{zone}{region} has {lost} of {all} nodes; the remaining nodes are not a majority, which a new \
-                     leader needs to verify its clock"
-                ));
-            }
         }
         Ok(())
     }

@@ -1,8 +1,7 @@
 //! Computes which failures a cluster or a home can survive, as a pure function of the topology.
 //!
-//! An agent can get decisions under two conditions. First, its partition and the control group (the
-//! Raft group that stores the cluster's configuration) must each have a quorum. Second, a majority
-//! of all members must be available, because a new leader checks its clock against their clocks.
+//! An agent can get decisions whenever its partition and the control group (the Raft group that
+//! stores the cluster's configuration) each have a quorum.
 
 use std::collections::BTreeSet;
 
@@ -81,16 +80,8 @@ impl Topology {
                 working().filter(|node| impaired.are_linked(leader, *node)).count() * 2 > one.wanted.len()
             })
         };
-        let members = self.active().count();
-        !has_clock_quorum(members - lost.len(), members) || !needed.iter().copied().all(has_quorum)
+        !needed.iter().copied().all(has_quorum)
     }
-}
-
-/// Returns `true` if `known` agreeing clocks are enough to establish the time, which requires a
-/// majority of the members. In a two-member cluster one clock is enough, so that the cluster
-/// survives the failure of the node that hosts no Raft groups.
-pub fn has_clock_quorum(known: usize, members: usize) -> bool {
-    known > members / 2 || (members == 2 && known == 1)
 }
 
 /// Formats a summary such as "survives any one zone; does not survive the loss of eu-west-1".

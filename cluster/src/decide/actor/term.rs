@@ -94,8 +94,9 @@ impl LeaderState {
     ) -> Result<Arc<Self>, Problem> {
         let clock = context.env.clock.clone();
         let last_ns = machine.lock().ledger.now_ns();
-        let topology = context.topology.clone();
-        let stamp = LogTimeStamper::begin(last_ns, context.clock_monitor.clone(), move || topology.size(), &*clock)?;
+        let replica = group.clone();
+        let voters = Box::new(move || replica.progress().voters);
+        let stamp = LogTimeStamper::begin(last_ns, context.clock_monitor.clone(), voters, &*clock)?;
         let supervisor = supervisor::start(group.id())?;
         // An earlier leader may have known of a finalized upgrade that this node has not learned of yet.
         let applied = machine.lock().version;
