@@ -68,6 +68,7 @@ pub const PLANTED: &[(&str, &str)] = &[
         "clock-majority-of-all-members",
         "A new leader needs the clocks of a majority of all members, including non-voters.",
     ),
+    ("leaderless-partition-fails-readiness", "A node is not ready while any of its partitions has no leader."),
     ("log-time-from-wall-clock", "Entries are timestamped with the leader's uncorrected wall clock."),
     (
         "expiry-from-unchecked-clock",

@@ -93,6 +93,11 @@ impl PartitionReplica {
         self.had_leader_at.lock().is_some_and(|at| now.saturating_sub(at) < 3 * HOUSEKEEPING)
     }
 
+    /// Returns `true` if the partition has had a working leader since this replica started.
+    pub fn has_had_leader(&self) -> bool {
+        self.had_leader_at.lock().is_some()
+    }
+
     /// Stops this replica's tasks. Call this before replacing the replica with a new one.
     pub fn retire(&self) {
         self.retired.store(true, Ordering::SeqCst);

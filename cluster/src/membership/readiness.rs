@@ -1,11 +1,16 @@
-//! Readiness checks of a node. They test whether the node makes progress, regardless of whether it
-//! is a leader or a follower. A node that does not apply log entries is not ready.
+//! Readiness checks of a node, by which load balancers choose where to send requests.
+//!
+//! A check fails only if another node might serve a request that this node cannot. A partition
+//! without a quorum is unavailable through every node, so it does not make its nodes unready. That
+//! would stop the agents of all other partitions too. `nethical status` reports such faults.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use itertools::Itertools;
 
 use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::probe;
 use nethical_protocol::status::ReadyCheck;
 use nethical_protocol::topology::MemberState;
 
@@ -15,6 +20,9 @@ use crate::membership::Membership;
 use crate::membership::diagnosis::BACKUP_OUTAGE;
 use crate::runtime::backup_state::CATALOG_CHECK;
 use crate::runtime::bootstrap::Refusal;
+
+/// Maximum time after its start for which a node waits for the first leaders of its partitions.
+const FIRST_ELECTION_WAIT: Duration = Duration::from_secs(30);
 
 impl Membership {
     /// Runs all readiness checks and returns their results by name. The checks test progress, not
@@ -107,7 +115,6 @@ impl Membership {
     /// Compares this node's clock with the clocks of the control group's voters.
     fn check_clock(&self) -> Result<String, String> {
         self.context.check_clock().map_err(|problem| problem.detail)?;
-        self.clock_monitor.check_gap(&*self.env.clock).map_err(|problem| problem.detail)?;
         Ok("no majority of the voters disagrees".to_owned())
     }
 
@@ -123,12 +130,7 @@ impl Membership {
         if self.replicas.is_disk_stalled() {
             return Err("is stalled: writes to the write-ahead log or an audit log hang or take seconds".to_owned());
         }
-        for replica in self.settled_partitions() {
-            let members = self.topology.placed(replica.group.id());
-            self.machine.check_space(&members, || self.env.directory.present()).map_err(|problem| problem.detail)?;
-        }
-        let is_short = self.machine.is_short(self.options.node);
-        Ok(if is_short { "nearly full; other nodes have space" } else { "has space" }.to_owned())
+        Ok(if self.machine.is_short(self.options.node) { "is nearly full" } else { "has space" }.to_owned())
     }
 
     pub(super) fn check_replicas(&self) -> Result<String, String> {
@@ -149,11 +151,28 @@ impl Membership {
         }
     }
 
+    /// Fails if this node is isolated, or if it has just started and an election is about to finish.
     fn check_leaders(&self) -> Result<String, String> {
-        match self.settled_partitions().iter().find(|replica| !replica.has_leader()) {
-            Some(replica) => Err(format!("partition {} has no leader that can make decisions", replica.group.id())),
-            None => Ok("every partition on this node has a leader".to_owned()),
+        let partitions = self.settled_partitions();
+        let leaderless: Vec<_> = partitions.iter().filter(|replica| !replica.has_leader()).collect();
+        let Some(first) = leaderless.first() else { return Ok("every partition on this node has a leader".to_owned()) };
+        let detail = format!("partition {} has no leader that can make decisions", first.group.id());
+
+        let is_isolated = leaderless.len() == partitions.len() && !self.reaches_quorum(GroupId::CONTROL);
+        let is_starting = self.env.clock.now().saturating_sub(self.started.0) < FIRST_ELECTION_WAIT
+            && leaderless.iter().any(|replica| !replica.has_had_leader() && self.reaches_quorum(replica.group.id()));
+        if is_isolated || is_starting || probe::planted("leaderless-partition-fails-readiness") {
+            return Err(detail);
         }
+        Ok(format!("{detail}; run `nethical status`"))
+    }
+
+    /// Returns `true` if this node reaches a majority of the nodes of `group`.
+    fn reaches_quorum(&self, group: GroupId) -> bool {
+        let nodes = self.topology.placed(group);
+        let present = self.env.directory.present();
+        let reached = nodes.iter().filter(|node| **node == self.options.node || present.contains(node));
+        reached.count() * 2 > nodes.len()
     }
 
     fn check_policy(&self) -> Result<String, String> {

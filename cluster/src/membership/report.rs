@@ -35,6 +35,9 @@ impl ReportRequestV1 {
                 membership.options.node
             )
         });
+        let clock = membership.clock_monitor.check_gap(&*env.clock).err();
+        let clock = clock.map(|problem| format!("node {}: {}", membership.options.node, problem.detail));
+        let warnings = [membership.home_warning(), waiting, overload, clock];
         NodeReportV1 {
             node: membership.options.node.0,
             pid: membership.options.pid,
@@ -44,7 +47,7 @@ impl ReportRequestV1 {
             ready: membership.is_ready(),
             health: membership.own_health(),
             is_test_write_pending,
-            warnings: membership.home_warning().into_iter().chain(waiting).chain(mismatches).chain(overload).collect(),
+            warnings: warnings.into_iter().flatten().chain(mismatches).collect(),
             settings: local_settings::of(&membership.options),
             outages: membership.outages(),
             detector: membership.context.detector.status(),
