@@ -26,6 +26,7 @@ use crate::rules::cache::Rules;
 use crate::rules::{ControlEntryV1, ControlMachine};
 use crate::runtime::applied_version::AppliedVersion;
 use crate::runtime::backup_state::BackupState;
+use crate::runtime::log_time::ClockMonitor;
 use crate::runtime::machine::MachineStatus;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::Rpc;
@@ -43,6 +44,7 @@ pub struct LocalReplicas {
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub machine: Arc<MachineStatus>,
+    pub clock_monitor: Arc<ClockMonitor>,
     pub rpc: Arc<Rpc>,
     pub rules: Arc<Rules>,
     pub backup: Arc<BackupState>,
@@ -245,6 +247,7 @@ impl LocalReplicas {
         // be missing an erasure that has already removed bodies from those segments. The second
         // argument is `true` once the state machine has caught up.
         Rule::new(&machine.ledger, machine.tree().0 >= stored)
+            .limited_to(self.clock_monitor.deletion_limit_ns(&*self.env.clock))
     }
 
     /// Returns `true` if this node should reject new log entries for the group because its disk is

@@ -116,7 +116,8 @@ impl PartitionReplica {
         let mut leadership = self.group.leadership();
         loop {
             let now = *leadership.borrow_and_update();
-            self.context.clock_monitor.record_past_time(self.machine.lock().ledger.now_ns());
+            let log_ns = self.machine.lock().ledger.now_ns();
+            self.context.clock_monitor.record_log_time(log_ns, &*self.context.env.clock);
             let is_cleared = self.context.backup.require_backup_checked(self.group.id()).is_ok();
             self.end_stale_term(if is_cleared { now } else { Leadership::default() });
             if now.here && self.leader_state().is_none() && self.begin(now.term).await.is_err() {
@@ -187,7 +188,7 @@ impl PartitionReplica {
             // reservations and approvals expire.
             let repeats = leader_state.repeats.take().into_iter();
             join_all(repeats.map(|repeats| self.propose(&leader_state, repeats, Vec::new(), HOUSEKEEPING))).await;
-            if self.due_ns() <= self.context.env.clock.wall_ns() {
+            if self.due_ns() <= self.context.clock_monitor.log_now_ns(&*self.context.env.clock) {
                 let _ = self.propose(&leader_state, HeaderV1::Tick, Vec::new(), HOUSEKEEPING).await;
             }
         }

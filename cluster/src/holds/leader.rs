@@ -72,7 +72,7 @@ impl HoldAgentRequestV1 {
             client_chosen: true,
         };
         let order = HoldCommandV1 {
-            request,
+            request: leader_state.in_log_time(request),
             actor,
             effect: self.spec.effect,
             ttl_ns: self.spec.ttl_s.saturating_mul(1_000_000_000),

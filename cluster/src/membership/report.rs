@@ -35,8 +35,8 @@ impl ReportRequestV1 {
                 membership.options.node
             )
         });
-        let clock = membership.clock_monitor.check_gap(&*env.clock).err();
-        let clock = clock.map(|problem| format!("node {}: {}", membership.options.node, problem.detail));
+        let clock = membership.clock_monitor.warning(&*env.clock);
+        let clock = clock.map(|warning| format!("node {}: {warning}", membership.options.node));
         let warnings = [membership.home_warning(), waiting, overload, clock];
         NodeReportV1 {
             node: membership.options.node.0,

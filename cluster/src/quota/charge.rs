@@ -243,7 +243,7 @@ impl ChargeRequestV1 {
         let request = RequestKey {
             id,
             content: keys.content_mac(&content.map(str::as_bytes)),
-            issued_at_ms: call.issued_at_ms,
+            issued_at_ms: quota.replicas.clock_monitor.to_log_time_ms(call.issued_at_ms, &*quota.env.clock),
             client_chosen: true,
         };
         let model = view.tool(tenant, &call.name);

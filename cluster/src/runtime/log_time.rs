@@ -15,8 +15,11 @@
 //! [`CLOCK_ERROR_MS_MAX`], for example after the host was suspended.
 //!
 //! Only a restore from a backup can move log time backwards, so a wrong forward jump is hard to
-//! undo. A multi-node cluster therefore makes a large forward jump only after an operator has
-//! confirmed it.
+//! undo. A cluster therefore makes a large forward jump only after an operator has confirmed it.
+//!
+//! No other clock can outvote that of a single node, so its log time follows smaller wrong jumps.
+//! [`LogProgress`] limits their effects: the node deletes no records on the strength of a recent
+//! jump, and continues from its log time after the clock has been corrected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -29,11 +32,14 @@ use parking_lot::Mutex;
 use nethical_env::Clock;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
-use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
+use nethical_protocol::limits::{CLOCK_ERROR_MS_MAX, REQUEST_SKEW_MAX_MS};
 use nethical_protocol::time::rfc3339;
 use nethical_protocol::{probe, sometimes};
 
 use crate::runtime::marzullo::{self, Interval};
+use progress::LogProgress;
+
+mod progress;
 
 /// The permitted difference between two clocks, in nanoseconds.
 const CLOCK_ERROR_NS_MAX: u64 = CLOCK_ERROR_MS_MAX * 1_000_000;
@@ -72,6 +78,7 @@ pub struct ClockMonitor {
     /// The latest log time of any partition on this node, or a later time that an operator has
     /// confirmed.
     latest_ns: AtomicU64,
+    progress: Mutex<LogProgress>,
     /// This node's wall clock at the last round of probes, as in [`Probe::origin_ns`]. Only the
     /// injected bug `clock-compared-at-probe-time` uses it.
     own_origin_ns: AtomicU64,
@@ -97,6 +104,7 @@ impl ClockMonitor {
             probes: Mutex::default(),
             jump_max_ns: jump_max_s.saturating_mul(1_000_000_000),
             latest_ns: AtomicU64::new(0),
+            progress: Mutex::default(),
             own_origin_ns: AtomicU64::new(0),
         }
     }
@@ -105,6 +113,65 @@ impl ClockMonitor {
     /// operator has confirmed.
     pub fn record_past_time(&self, at_ns: u64) {
         self.latest_ns.fetch_max(at_ns, Ordering::Relaxed);
+    }
+
+    /// Records the latest log time of a partition on this node.
+    pub fn record_log_time(&self, log_ns: u64, clock: &dyn Clock) {
+        self.record_past_time(log_ns);
+        self.progress.lock().record(log_ns, clock.now());
+    }
+
+    /// Returns by how many nanoseconds the log time of a single node is ahead of its clock. Returns
+    /// `None` if it is not ahead, and in a cluster that can compare clocks.
+    fn lead_ns(&self, reading: Reading) -> Option<u64> {
+        let lead_ns = self.progress.lock().continued_ns(reading.now).saturating_sub(reading.wall_ns);
+        (lead_ns > CLOCK_ERROR_NS_MAX && self.is_only_clock()).then_some(lead_ns)
+    }
+
+    /// Estimates the current log time, in nanoseconds since the Unix epoch, without checking the clock.
+    pub fn log_now_ns(&self, clock: &dyn Clock) -> u64 {
+        let reading = Reading::of(clock);
+        reading.wall_ns + self.lead_ns(reading).unwrap_or(0)
+    }
+
+    /// Describes a difference between log time and this node's clock that an operator should know of.
+    pub fn warning(&self, clock: &dyn Clock) -> Option<String> {
+        let gap = self.check_gap(clock).err().map(|problem| problem.detail);
+        gap.or_else(|| {
+            let lead_s = self.lead_ns(Reading::of(clock))?.div_ceil(1_000_000_000);
+            Some(format!(
+                "log time is {lead_s} s ahead of this node's clock, so new records are dated that much later. If the \
+                 clock is right, log time runs slower until the clock has caught up; add no nodes until then"
+            ))
+        })
+    }
+
+    /// Converts the timestamp of a request id to log time, in milliseconds since the Unix epoch.
+    ///
+    /// The two differ only while the log time of a single node is ahead of its clock. New requests
+    /// would then appear too old to be deduplicated. An id from before the jump is not converted,
+    /// because the jump may have evicted its record.
+    pub fn to_log_time_ms(&self, issued_at_ms: u64, clock: &dyn Clock) -> u64 {
+        let reading = Reading::of(clock);
+        let Some(lead_ns) = self.lead_ns(reading) else { return issued_at_ms };
+        let since_jump = self.progress.lock().since_jump(reading.now);
+
+        let wall_ms = reading.wall_ns / 1_000_000;
+        let since_the_jump = wall_ms.saturating_sub(since_jump.as_millis() as u64)..=wall_ms + REQUEST_SKEW_MAX_MS;
+        if since_the_jump.contains(&issued_at_ms) { issued_at_ms + lead_ns / 1_000_000 } else { issued_at_ms }
+    }
+
+    /// Returns the latest time by which this node may treat record bodies as expired. It is
+    /// `u64::MAX` in a cluster that can compare clocks, because log time is then reliable.
+    pub fn expiry_limit_ns(&self, clock: &dyn Clock) -> u64 {
+        if self.is_only_clock() { clock.wall_ns() + CLOCK_ERROR_NS_MAX } else { u64::MAX }
+    }
+
+    /// Like [`Self::expiry_limit_ns`], but for deleting bodies, which cannot be undone. The result
+    /// also disregards a recent jump of the clock.
+    pub fn deletion_limit_ns(&self, clock: &dyn Clock) -> u64 {
+        let without_jump_ns = self.progress.lock().without_recent_jump_ns(clock.now());
+        without_jump_ns.filter(|_| self.is_only_clock()).unwrap_or(u64::MAX).min(self.expiry_limit_ns(clock))
     }
 
     /// Passes this node's wall clock time to [`Self::record_past_time`], unless the clock has
@@ -130,11 +197,7 @@ impl ClockMonitor {
 
     fn check_gap_to(&self, wall_ns: u64) -> Result<(), Problem> {
         let latest_ns = self.latest_ns.load(Ordering::Relaxed);
-        if self.is_only_clock()
-            || self.jump_max_ns == 0
-            || latest_ns == 0
-            || wall_ns.saturating_sub(latest_ns) <= self.jump_max_ns
-        {
+        if self.jump_max_ns == 0 || latest_ns == 0 || wall_ns.saturating_sub(latest_ns) <= self.jump_max_ns {
             return Ok(());
         }
         let [now, last] = [wall_ns, latest_ns].map(|at_ns| rfc3339(at_ns - at_ns % 3_600_000_000_000));
@@ -160,7 +223,8 @@ impl ClockMonitor {
     }
 
     /// Returns the current time in nanoseconds since the Unix epoch. This is the point of the
-    /// agreed interval that is closest to this node's wall clock, and normally equals that clock.
+    /// agreed interval that is closest to this node's wall clock, and normally equals that clock. A
+    /// single node whose log time is ahead of its clock continues from that log time.
     ///
     /// Fails with `clock-uncertain` if this node's clock is not trusted, or if it is ahead of log
     /// time by more than the permitted jump.
@@ -175,6 +239,10 @@ impl ClockMonitor {
         sometimes!(!agreed.overlaps(OWN), "a node's clock was too far off to lead");
         check_own(agreed)?;
         self.check_gap_to(reading.wall_ns)?;
+
+        if let Some(lead_ns) = self.lead_ns(reading) {
+            return Ok(reading.wall_ns + lead_ns);
+        }
 
         // A slow probe widens the range of trusted clocks. Staying inside the agreed interval
         // limits how much of a barely trusted clock's error reaches log time.
@@ -317,9 +385,9 @@ pub struct LogTimeStamper {
 impl LogTimeStamper {
     /// Begins a term. `last_ns` is the latest applied log time, and `voters` returns the
     /// partition's current voters. Fails with `clock-uncertain` if [`ClockMonitor::now_ns`] fails,
-    /// or if log time is ahead of this node's clock by more than the permitted clock error.
+    /// or if log time is ahead of its result by more than the permitted clock error.
     pub fn begin(last_ns: u64, monitor: Arc<ClockMonitor>, voters: Voters, clock: &dyn Clock) -> Result<Self, Problem> {
-        monitor.record_past_time(last_ns);
+        monitor.record_log_time(last_ns, clock);
         let base_ns = monitor.now_ns(clock, &voters())?;
         let ahead_ms = last_ns.saturating_sub(base_ns) / 1_000_000;
         if ahead_ms > CLOCK_ERROR_MS_MAX {
@@ -332,6 +400,9 @@ impl LogTimeStamper {
             return Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(ahead_ms));
         }
         let at = clock.now();
+        if last_ns > 0 {
+            monitor.progress.lock().record_jump(last_ns, base_ns, at);
+        }
         Ok(Self { last_ns, estimate_ns: base_ns, at, corrected_at: at, monitor, voters })
     }
 
@@ -364,8 +435,13 @@ impl LogTimeStamper {
         let Ok(now_ns) = self.monitor.now_ns(clock, &(self.voters)()) else { return };
 
         if now_ns.saturating_sub(self.estimate_ns) > CLOCK_ERROR_NS_MAX && !probe::planted("log-time-stays-behind") {
-            self.estimate_ns = now_ns;
             self.at = clock.now();
+            self.monitor.progress.lock().record_jump(self.estimate_ns, now_ns, self.at);
+            self.monitor.record_log_time(now_ns, clock);
+            self.estimate_ns = now_ns;
+        } else if self.estimate_ns > now_ns + CLOCK_ERROR_NS_MAX && self.monitor.is_only_clock() {
+            // The clock has been set back. Log time continues from its last value, at a slower pace.
+            self.estimate_ns = now_ns.max(self.last_ns);
         } else {
             let slew_ns = (elapsed.as_nanos() * SLEW_PPM / 1_000_000) as u64;
             self.estimate_ns =
@@ -549,7 +625,7 @@ mod tests {
             (monitor.now_ns(&at(0, ahead_ms), &[]), monitor)
         };
         assert_eq!(after(4, 3).0, Ok(DAWN_NS + 4 * DAY_NS));
-        assert_eq!(after(365, 1).0, Ok(DAWN_NS + 365 * DAY_NS));
+        assert!(after(365, 1).0.is_err(), "a single node needs confirmation too");
 
         let (result, monitor) = after(365, 3);
         assert!(result.is_err_and(|problem| problem.detail.contains("nethical cluster confirm clock")));
@@ -580,7 +656,7 @@ mod tests {
 
     #[test]
     fn log_time_jumps_forward_to_a_trusted_clock_and_otherwise_slews() {
-        for nodes in [1, 2, 3] {
+        for nodes in [2, 3] {
             let mut stamp = term(nodes);
             let mut lead = |second, ahead_ms: i64| lead_ns(&mut stamp, second, ahead_ms, &[ahead_ms; 2][..nodes - 1]);
             assert_eq!(lead(1, 100), 500_000, "500 ppm of a second");
@@ -593,6 +669,58 @@ mod tests {
     fn log_time_makes_no_jump_that_needs_operator_confirmation() {
         let year_ms = 365 * 24 * HOUR_MS;
         assert_eq!(lead_ns(&mut term(3), 1, year_ms, &[year_ms; 2]), 0);
+        assert_eq!(lead_ns(&mut term(1), 1, year_ms, &[]), 0);
+    }
+
+    /// Returns the term of a single node whose clock has jumped two hours ahead, ten seconds after
+    /// [`DAWN_NS`].
+    fn term_after_jump() -> LogTimeStamper {
+        let mut stamp = term(1);
+        assert_eq!(lead_ns(&mut stamp, 10, 2 * HOUR_MS, &[]), 2 * HOUR_NS);
+        stamp
+    }
+
+    #[test]
+    fn a_single_node_continues_from_its_log_time_until_the_corrected_clock_catches_up() {
+        let mut stamp = term_after_jump();
+        assert_eq!(lead_ns(&mut stamp, 22, 0, &[]), 2 * HOUR_NS - SECOND_NS);
+        assert!(stamp.monitor.warning(&at(22, 0)).is_some_and(|warning| warning.contains("7199 s ahead")));
+        assert_eq!(lead_ns(&mut stamp, 10 + 12 * 3_600, 0, &[]), HOUR_NS);
+        assert_eq!(lead_ns(&mut stamp, 10 + 25 * 3_600, 0, &[]), 0);
+        assert_eq!(stamp.monitor.warning(&at(10 + 25 * 3_600, 0)), None);
+    }
+
+    #[test]
+    fn only_a_single_node_begins_a_term_with_log_time_far_ahead() {
+        let begin = |monitor| LogTimeStamper::begin(DAWN_NS + 2 * HOUR_NS, monitor, Box::new(Vec::new), &at(0, 0));
+        assert!(begin(monitor_with(&[0, 0])).is_err());
+
+        let mut stamp = begin(monitor_of(&[1], &[])).expect("no other clock can confirm the error");
+        assert!(stamp.next(&at(0, 0)) > DAWN_NS + 2 * HOUR_NS);
+    }
+
+    #[test]
+    fn only_request_ids_issued_since_the_jump_are_converted_to_log_time() {
+        let monitor = term_after_jump().monitor;
+        let shift_s = |second: u64, ahead_ms| {
+            let issued_at_ms = at(second, ahead_ms).1 / MS_NS;
+            (monitor.to_log_time_ms(issued_at_ms, &at(22, 0)) - issued_at_ms) / 1_000
+        };
+        assert_eq!(shift_s(21, 0), 7_199);
+        assert_eq!(shift_s(9, 0), 0, "the jump may have evicted this id");
+        assert_eq!(shift_s(15, 2 * HOUR_MS), 0, "this id has the time of the wrong clock");
+        assert_eq!(monitor.to_log_time_ms(0, &at(22, 0)), 0, "an id without a timestamp");
+    }
+
+    #[test]
+    fn a_single_node_deletes_records_only_by_a_clock_that_has_been_steady_for_an_hour() {
+        let monitor = term_after_jump().monitor;
+        let ahead_s =
+            |second, ahead_ms| (monitor.deletion_limit_ns(&at(second, ahead_ms)) - at(second, 0).1) / SECOND_NS;
+        assert_eq!(ahead_s(3_609, 2 * HOUR_MS), 0);
+        assert_eq!(ahead_s(3_610, 2 * HOUR_MS), 7_200);
+        assert_eq!(ahead_s(3_610, 0), 0, "the clock has been corrected");
+        assert_eq!(term(3).monitor.deletion_limit_ns(&at(0, 0)), u64::MAX);
     }
 
     #[test]

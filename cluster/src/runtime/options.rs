@@ -72,7 +72,7 @@ pub struct Options {
     pub detector: Option<DetectorOptions>,
     /// The initial policy bundle of a new cluster.
     pub first_policy: String,
-    /// Largest forward jump of log time, in seconds, that a multi-node cluster makes without an
+    /// Largest forward jump of log time, in seconds, that the cluster makes without an
     /// operator's confirmation. 0 means no limit.
     pub clock_jump_max_s: u64,
     /// Where the cluster is backed up, or `None` if backups are disabled.

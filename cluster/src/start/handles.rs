@@ -175,8 +175,8 @@ impl NodeHandles {
             detector = ExternalDetector { uses: env, options, topology, prepared, rules; defaults: permits, health; }
             context = LeaderContext { uses: env, options, topology, prepared, clock_monitor, machine, backup, rules, keys,
                 agent_names, detector, scheduler; }
-            replicas = LocalReplicas { uses: env, options, topology, machine, rpc, rules, backup; owns: wal; defaults:
-                control, partitions, audits, control_hint, acknowledged, lifecycles, mismatched; }
+            replicas = LocalReplicas { uses: env, options, topology, machine, clock_monitor, rpc, rules, backup;
+                owns: wal; defaults: control, partitions, audits, control_hint, acknowledged, lifecycles, mismatched; }
             repair = LogRepair { uses: env, options, topology, rpc, replicas; defaults: salvages; }
             control = ControlClient { uses: env, options, topology, keyring, prepared, clock_monitor, rpc, rules,
                 replicas; defaults: asked_tenants, heard, rate_limits, pages, tenants_wanted, nudged, validation_slot; }

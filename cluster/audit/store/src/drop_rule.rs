@@ -45,6 +45,8 @@ pub struct Rule {
     /// The retention periods, which are evaluated at log time `now_ns`.
     retention: Retention,
     now_ns: u64,
+    /// The time by which bodies are dropped now. It is earlier than `now_ns` if log time may be wrong.
+    drop_ns: u64,
     is_current: bool,
 }
 
@@ -54,7 +56,13 @@ impl Rule {
     pub fn new(ledger: &Ledger, is_current: bool) -> Self {
         let retention = ledger.retention().clone();
         let now_ns = ledger.now_ns();
-        Self { gone: ledger.subjects().gone(), retention, now_ns, is_current }
+        Self { gone: ledger.subjects().gone(), retention, now_ns, drop_ns: now_ns, is_current }
+    }
+
+    /// Returns a rule that drops only the bodies that are due by `limit_ns`, even if log time is later.
+    /// It still [permits](Self::permits) the absence of bodies that are due by log time.
+    pub fn limited_to(self, limit_ns: u64) -> Self {
+        Self { drop_ns: self.drop_ns.min(limit_ns), ..self }
     }
 
     /// Returns `true` if the replica had applied every record in its local segments when the rule
@@ -67,7 +75,7 @@ impl Rule {
     /// Returns a value that changes whenever the set of droppable bodies may have changed.
     pub fn stamp(&self) -> u64 {
         let gone: u64 = self.gone.values().map(|below| u64::from(*below)).sum();
-        gone.wrapping_add(self.retention.stamp()).wrapping_add(self.now_ns / sweep_interval_ns())
+        gone.wrapping_add(self.retention.stamp()).wrapping_add(self.drop_ns / sweep_interval_ns())
     }
 
     /// Returns a value that changes once a day, and whenever a retention period changes.
@@ -75,7 +83,7 @@ impl Rule {
     /// Legal holds do not affect the value. Placing a hold never makes a body droppable. Lifting a
     /// hold can, but only after a grace period, so the daily check is soon enough.
     fn expiry_stamp(&self) -> u64 {
-        self.retention.periods_stamp().wrapping_add(self.now_ns / sweep_interval_ns())
+        self.retention.periods_stamp().wrapping_add(self.drop_ns / sweep_interval_ns())
     }
 
     /// Returns the reason why a leaf's body may be dropped, or `None` if the body must be retained.
@@ -84,7 +92,7 @@ impl Rule {
         if self.is_gone(leaf, sealed_for?) {
             return Some(Reason::Erased);
         }
-        self.has_expired(leaf, sealed_for).then_some(Reason::Expired)
+        self.has_expired(leaf, sealed_for, self.drop_ns).then_some(Reason::Expired)
     }
 
     /// Returns `true` if the body may be dropped for the given `reason`. A body that is both erased
@@ -92,14 +100,14 @@ impl Rule {
     pub fn permits(&self, leaf: &LeafV1, sealed_for: Option<BodyKeyIds>, reason: Reason) -> bool {
         match reason {
             Reason::Erased => sealed_for.is_some_and(|sealed_for| self.is_gone(leaf, sealed_for)),
-            Reason::Expired => self.has_expired(leaf, sealed_for),
+            Reason::Expired => self.has_expired(leaf, sealed_for, self.now_ns),
         }
     }
 
     /// Returns `true` if a record is old enough for its body to be dropped as expired. Legal holds
     /// are not taken into account.
     pub fn is_past_retention(&self, record: &OldestRecord) -> bool {
-        self.retention.is_past_retention(record.tenant, record.class, record.at_ns, self.now_ns)
+        self.retention.is_past_retention(record.tenant, record.class, record.at_ns, self.drop_ns)
     }
 
     /// Creates a rule for a log in which `subject` has been erased. The subject's keys from
@@ -110,8 +118,8 @@ impl Rule {
         Self { gone, is_current: true, ..Self::default() }
     }
 
-    fn has_expired(&self, leaf: &LeafV1, sealed_for: Option<BodyKeyIds>) -> bool {
-        facts_of(leaf, sealed_for).is_some_and(|body| self.retention.may_drop(&body, self.now_ns))
+    fn has_expired(&self, leaf: &LeafV1, sealed_for: Option<BodyKeyIds>, now_ns: u64) -> bool {
+        facts_of(leaf, sealed_for).is_some_and(|body| self.retention.may_drop(&body, now_ns))
     }
 
     fn is_gone(&self, leaf: &LeafV1, sealed_for: BodyKeyIds) -> bool {
@@ -166,7 +174,7 @@ mod tests {
         let erased = Rule::for_tests(id(1), id(7), 1);
         assert!(stamps.is_checked(0, &erased));
         assert_ne!(erased.stamp(), Rule::default().stamp(), "warm segments must still be rewritten");
-        assert!(!stamps.is_checked(0, &Rule { now_ns: sweep_interval_ns(), ..erased }));
+        assert!(!stamps.is_checked(0, &Rule { drop_ns: sweep_interval_ns(), ..erased }));
     }
 
     #[test]

@@ -21,9 +21,10 @@ pub fn facts_of(leaf: &LeafV1, sealed_for: Option<BodyKeyIds>) -> Option<BodyFac
 }
 
 /// Returns `true` if, according to `ledger`, the record's body has expired and must no longer be
-/// shown to readers.
-pub fn is_expired(ledger: &Ledger, leaf: &LeafV1, stored: &[u8]) -> bool {
-    facts_of(leaf, body::sealed_for(stored)).is_some_and(|body| ledger.retention().is_expired(&body, ledger.now_ns()))
+/// shown to readers. Log time counts only up to `limit_ns`, in nanoseconds since the Unix epoch.
+pub fn is_expired(ledger: &Ledger, limit_ns: u64, leaf: &LeafV1, stored: &[u8]) -> bool {
+    let now_ns = ledger.now_ns().min(limit_ns);
+    facts_of(leaf, body::sealed_for(stored)).is_some_and(|body| ledger.retention().is_expired(&body, now_ns))
 }
 
 const _: () = assert!(RiskTier::High as u8 == retention::TIER_HIGH);

@@ -269,7 +269,8 @@ fn opened(
     let Some(keys) = keys_for(reader, replica, leaf, sealed_for).map_err(|problem| problem.detail)? else {
         return Ok(OpenedBodyV1::Erased);
     };
-    if expiry::is_expired(&replica.machine.lock().ledger, leaf, stored) {
+    let limit_ns = reader.replicas.clock_monitor.expiry_limit_ns(&*reader.env.clock);
+    if expiry::is_expired(&replica.machine.lock().ledger, limit_ns, leaf, stored) {
         sometimes!(true, "a body had expired");
         return Ok(OpenedBodyV1::Expired);
     }

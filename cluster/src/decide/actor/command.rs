@@ -163,7 +163,7 @@ impl Builder {
         leader_state.memo_counters.count(evaluated.remembered);
         let lifted = VerdictOrAllow(evaluated.lifted);
         let ttl_s = ttl(evaluated.approval_ttl_s);
-        let request = request_key(tenant, action);
+        let request = leader_state.in_log_time(request_key(tenant, action));
         let expected = expected_approval(log, action);
         let mut review = ApprovalInputV1 { expected, lifted, ttl_s, ..ApprovalInputV1::default() };
         if evaluated.evaluation.verdict.0 == Verdict::Escalate {

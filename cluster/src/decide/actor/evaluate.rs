@@ -79,7 +79,7 @@ impl EvaluationJob {
         if self.denials.is_empty() {
             return None;
         }
-        let key = content::request_key(&request.tenant, &request.action);
+        let key = self.leader_state.in_log_time(content::request_key(&request.tenant, &request.action));
         let actor = command::actor_keys(&request.tenant, &request.action.agent);
         let found =
             self.denials.lookup(&self.leader_state.machine().lock().ledger, &actor, &key, self.leader_state.now());

@@ -16,6 +16,7 @@ use ractor::{ActorCell, ActorRuntime};
 use tokio::sync::{Semaphore, oneshot};
 
 use nethical_analysis::detect::external::ExternalScan;
+use nethical_ledger::command::RequestKey;
 use nethical_ledger::share::FairMap;
 use nethical_protocol::action::Action;
 use nethical_protocol::detector::DetectorFailure;
@@ -120,6 +121,12 @@ impl LeaderState {
             memo_counters: MemoCounters::new(),
             ended,
         }))
+    }
+
+    /// Returns `request` with its timestamp converted to log time.
+    pub fn in_log_time(&self, request: RequestKey) -> RequestKey {
+        let issued_at_ms = self.context.clock_monitor.to_log_time_ms(request.issued_at_ms, &*self.context.env.clock);
+        RequestKey { issued_at_ms, ..request }
     }
 
     /// Ends the term: refuses all further actions and stops every actor.
@@ -284,7 +291,7 @@ impl LeaderState {
         action: Arc<Action>,
         agent_permits: Arc<Semaphore>,
     ) -> Option<ExternalScan> {
-        let key = request_key(&tenant, &action);
+        let key = self.in_log_time(request_key(&tenant, &action));
         let is_retry = self.machine().lock().ledger.is_decided(tenant.id, &key);
         if is_retry {
             // A retry is answered from the original record, so this placeholder is normally discarded.

@@ -36,6 +36,9 @@ const RELEASE_WAIT: Duration = Duration::from_secs(2);
 /// How often the node moves to other ports after losing a race for its port.
 const PORT_RETRIES_MAX: usize = 2;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Longest time for which a laptop may be asleep or switched off, in seconds. A larger jump is more
+/// likely to come from a wrong clock.
+const SLEEP_S_MAX: u64 = 180 * 24 * 3_600;
 
 /// A handle to the running laptop node, authenticated as its administrator.
 pub struct Laptop {
@@ -206,8 +209,9 @@ fn create(layout: &Layout) -> anyhow::Result<()> {
 
 /// Rewrites a configuration to use `ports`. It also sets `listener.developer_token`
 /// to `token`, the admin token. The holder of a developer token may approve or deny actions under
-/// any approver name.
+/// any approver name. The node accepts clock jumps of up to [`SLEEP_S_MAX`] without confirmation.
 fn for_laptop(config: &str, token: &str, ports: Ports) -> anyhow::Result<String> {
     let config = config.replace("[listener]\n", &format!("[listener]\ndeveloper_token = \"{token}\"\n"));
+    let config = config.replace("[cluster]\n", &format!("[cluster]\nclock_jump_max_s = {SLEEP_S_MAX}\n"));
     Ok(Ports::in_config(&config)?.replace(&config, ports))
 }
