@@ -89,6 +89,7 @@ mod tests {
             addresses: Addresses::default(),
             key_fingerprint: String::new(),
             release: None,
+            revocation_extension_s: 0,
         };
         let view = MemberView { member, reachable: true, replicas: 4, pending_deletions: vec![] };
         Ok(MemberList {

@@ -397,6 +397,9 @@ fn options(config: &NodeConfig) -> Options {
         partitions: config.partitions,
         home: config.home(),
         replace_after_s: config.replace_after_s,
+        revocation_extension_s: config
+            .revocation_bound_s
+            .saturating_sub(nethical_protocol::limits::REVOCATION_BOUND_MS / 1_000),
         replicas: config.replicas as usize,
         timing: Timing {
             heartbeat_ms: config.heartbeat_ms,

@@ -342,7 +342,8 @@ pub const REASONS_MAX: usize = 8;
 /// gives up leadership.
 pub const CLOCK_ERROR_MS_MAX: u64 = 250;
 /// How long a partition's leader may keep making decisions after its last confirmed contact with
-/// the control group. This limits how long the leader can use an outdated configuration.
+/// the control group. This limits how long the leader can use an outdated configuration. The
+/// setting `cluster.revocation_bound_s` can extend it.
 pub const REVOCATION_BOUND_MS: u64 = 10_000;
 
 /// Size of a write-ahead log (WAL) segment.

@@ -21,6 +21,7 @@
 //! Administrators can also request changes. The [`orders`] module validates these requests.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -119,6 +120,10 @@ pub struct Member {
     /// The binary that the node ran when it last reported to the cluster. Absent until it has done so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<Release>,
+    /// Seconds by which the node's revocation bound exceeds the default. The node may keep deciding
+    /// for that much longer after it has lost contact with the control group.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub revocation_extension_s: u64,
 }
 
 impl Member {
@@ -134,6 +139,7 @@ impl Member {
             addresses: Addresses::default(),
             key_fingerprint: String::new(),
             release: None,
+            revocation_extension_s: 0,
         }
     }
 }
@@ -376,6 +382,13 @@ pub enum Change {
         /// The binary that it runs now.
         release: Release,
     },
+    /// Records that a member has been restarted with a different revocation bound.
+    RevocationBoundAnnounced {
+        /// The member's id.
+        node: NodeId,
+        /// See [`Member::revocation_extension_s`].
+        extension_s: u64,
+    },
     /// Raises the cluster version by one. Every member must support the new version.
     Finalized(ClusterVersion),
 }
@@ -447,6 +460,13 @@ impl Topology {
     /// Returns the region of a member, or an empty string if the node is unknown.
     pub fn region(&self, node: NodeId) -> &str {
         self.member(node).map_or("", |member| member.region.as_str())
+    }
+
+    /// Returns the longest time by which the revocation bound of any of `nodes` exceeds the default.
+    /// Former members are ignored, because they have stopped or an operator has declared them destroyed.
+    pub fn revocation_extension(&self, nodes: impl IntoIterator<Item = NodeId>) -> Duration {
+        let members = nodes.into_iter().filter(|node| !self.has_left(*node)).filter_map(|node| self.member(node));
+        Duration::from_secs(members.map(|member| member.revocation_extension_s).max().unwrap_or(0))
     }
 
     /// Returns the id for the next new member.
@@ -536,6 +556,9 @@ impl Topology {
             Change::Restored(_) => Err("a running cluster cannot be restored from a backup".to_owned()),
             Change::ReleaseAnnounced { node, release } => {
                 Ok(self.expect_member(*node)?.release.as_ref() != Some(release))
+            }
+            Change::RevocationBoundAnnounced { node, extension_s } => {
+                Ok(self.expect_member(*node)?.revocation_extension_s != *extension_s)
             }
             Change::Finalized(version) => self.check_finalized(*version),
         }
@@ -692,6 +715,9 @@ impl Topology {
             Change::Restored(restored) => self.clone_from(restored),
             Change::ReleaseAnnounced { node, release } => {
                 self.with_member(*node, |member| member.release = Some(release.clone()));
+            }
+            Change::RevocationBoundAnnounced { node, extension_s } => {
+                self.with_member(*node, |member| member.revocation_extension_s = *extension_s);
             }
             Change::Finalized(version) => self.version = *version,
         }

@@ -37,6 +37,10 @@ pub const PLANTED: &[(&str, &str)] = &[
         "pre-election-control-contact-used",
         "A new leader relies on contact that its node had with the control group before the election.",
     ),
+    (
+        "revocation-extension-ignored",
+        "A hold is acknowledged after the default revocation bound, although it is extended.",
+    ),
     ("lease-granted-twice", "A parent partition does not record the leases that it granted to other partitions."),
     ("lease-returned-and-kept", "A partition spends a lease after returning it to the parent partition."),
     ("acknowledge-before-sync", "The WAL writer reports a batch as durable before it syncs the batch."),

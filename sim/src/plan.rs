@@ -160,6 +160,9 @@ pub struct FleetSpec {
     /// absent, members are never replaced automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replace_after_s: Option<u64>,
+    /// Seconds by which `cluster.revocation_bound_s` exceeds the default.
+    #[serde(default)]
+    pub revocation_extension_s: u64,
     /// Number of spare nodes, which have the highest ids. They are not part of the cluster at
     /// bootstrap and join later through `Join` operations.
     #[serde(default, skip_serializing_if = "fleet::is_zero")]

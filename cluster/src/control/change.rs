@@ -5,7 +5,7 @@
 //! A change is *acknowledged* once every partition has applied it. Until then, the change is
 //! *pending*, and the response lists the partitions that have not applied it.
 //!
-//! There is one exception. A partition leader stops making decisions after 10 seconds without
+//! There is one exception. A partition leader stops making decisions after some time without
 //! contact to the control group (the *revocation bound*). A change does not wait for a partition
 //! that has been out of contact for longer than that.
 
@@ -320,8 +320,8 @@ fn unconfirmed(client: &ControlClient, control: &ControlReplica, revision: u64) 
     let now = client.env.clock.now();
     let topology = topology_of(client, control);
     AwaitingV1 {
-        partitions: client.heard.awaiting(term, revision, topology.partitions(), now),
-        nodes: client.heard.awaiting_nodes(term, revision, admitting(&topology), now),
+        partitions: client.heard.awaiting(term, revision, &topology, now),
+        nodes: client.heard.awaiting_nodes(term, revision, &topology, now),
     }
 }
 
@@ -331,12 +331,6 @@ fn unconfirmed(client: &ControlClient, control: &ControlReplica, revision: u64) 
 pub(crate) fn topology_of(client: &ControlClient, control: &ControlReplica) -> Topology {
     let known = control.machine.lock().state.topology().cloned();
     known.unwrap_or_else(|| (*client.topology.now()).clone())
-}
-
-/// Returns the nodes that may be authenticating callers. This includes nodes that have left the
-/// cluster, because they may not have learned of their removal yet.
-fn admitting(topology: &Topology) -> impl Iterator<Item = NodeId> + '_ {
-    topology.members.iter().map(|member| member.node)
 }
 
 fn nudge(client: &ControlClient) {
@@ -481,11 +475,26 @@ mod tests {
         topology.fold(&Change::Became { node: NodeId(3), state: MemberState::Lost });
         let heard = PartitionProgress::default();
         let at = Duration::from_secs;
-        let awaiting = |now| heard.awaiting_nodes(7, 5, admitting(&topology), now);
+        let awaiting = |now| heard.awaiting_nodes(7, 5, &topology, now);
         heard.note(7, 1, 5, &[], at(100));
         heard.note(7, 2, 5, &[], at(100));
         assert_eq!(awaiting(at(101)), [3]);
         assert!(awaiting(at(111)).is_empty(), "it has been silent for longer than the bound");
+    }
+
+    #[test]
+    fn a_change_waits_for_the_extended_bound_of_an_unreachable_node_until_it_is_forgotten() {
+        let nodes = [1, 2].map(|node| RingNode::in_region(NodeId(node), "eu-west-1"));
+        let mut topology = Topology::initial(&nodes, 1);
+        topology.fold(&Change::RevocationBoundAnnounced { node: NodeId(2), extension_s: 600 });
+        let heard = PartitionProgress::default();
+        let at = Duration::from_secs;
+        heard.note(7, 1, 5, &[], at(0));
+        assert_eq!(heard.awaiting_nodes(7, 5, &topology, at(606)), [2]);
+        assert!(heard.awaiting_nodes(7, 5, &topology, at(608)).is_empty());
+
+        topology.fold(&Change::Became { node: NodeId(2), state: MemberState::Lost });
+        assert!(heard.awaiting_nodes(7, 5, &topology, at(7)).is_empty());
     }
 
     #[test]

@@ -12,6 +12,8 @@ use nethical_audit::note::Note;
 use nethical_audit_store::checkpoint::{Public, PublishedCheckpoint};
 use nethical_protocol::ids::{ControlRevision, GroupId, LogId, NodeId};
 use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
+use nethical_protocol::probe;
+use nethical_protocol::topology::Topology;
 
 use crate::rules::contact::{admission_bound, revocation_bound};
 
@@ -87,9 +89,9 @@ impl ProgressReports {
 
     /// Returns `true` if the sender of `report` has not reached `revision` and the leader must keep
     /// waiting for it. The leader stops waiting once the sender has been out of contact for longer
-    /// than `bound` plus the maximum clock error.
+    /// than `bound`, plus the maximum clock error or a drift of 1,000 ppm, whichever is larger.
     fn is_open(&self, report: Option<&(u64, Duration)>, revision: u64, bound: Duration, now: Duration) -> bool {
-        let silent_after = bound + Duration::from_millis(CLOCK_ERROR_MS_MAX);
+        let silent_after = bound + Duration::from_millis(CLOCK_ERROR_MS_MAX).max(bound / 1_000);
         match report {
             Some((known, _)) if *known >= revision => false,
             Some((_, heard)) => now.saturating_sub(*heard) < silent_after,
@@ -130,36 +132,31 @@ impl PartitionProgress {
     /// Returns the partitions that have not applied `revision`. Partitions that have been out of
     /// contact for longer than the revocation bound are excluded, because their leaders have
     /// stopped making decisions by then.
-    pub(crate) fn awaiting(
-        &self,
-        term: u64,
-        revision: u64,
-        partitions: impl Iterator<Item = GroupId>,
-        now: Duration,
-    ) -> Vec<u32> {
+    pub(crate) fn awaiting(&self, term: u64, revision: u64, topology: &Topology, now: Duration) -> Vec<u32> {
         let mut held = self.reports.lock();
         held.enter(term, now);
-        let open = partitions.filter(|group| held.is_open(held.applied.get(group), revision, revocation_bound(), now));
+        let bound = |group: GroupId| {
+            let holders = topology.placement(group).into_iter().flat_map(|placement| placement.holders());
+            let extension = topology.revocation_extension(holders);
+            revocation_bound() + if probe::planted("revocation-extension-ignored") { Duration::ZERO } else { extension }
+        };
+        let open =
+            topology.partitions().filter(|group| held.is_open(held.applied.get(group), revision, bound(*group), now));
         open.map(|group| group.0).collect()
     }
 
     /// Returns the nodes that have not received `revision`. A node stops accepting callers once it
     /// has been out of contact for longer than `admission_bound()`, so such nodes are excluded.
     ///
-    /// `nodes` must list every member that the cluster has ever had. A node that was removed from
-    /// the cluster may not know that yet. If it was recently in contact with an earlier leader, it
-    /// may still be accepting callers.
-    pub(crate) fn awaiting_nodes(
-        &self,
-        term: u64,
-        revision: u64,
-        nodes: impl Iterator<Item = NodeId>,
-        now: Duration,
-    ) -> Vec<u64> {
+    /// Former members count too. A node that was removed from the cluster may not know that yet. If
+    /// it was recently in contact with an earlier leader, it may still be accepting callers.
+    pub(crate) fn awaiting_nodes(&self, term: u64, revision: u64, topology: &Topology, now: Duration) -> Vec<u64> {
         let mut held = self.reports.lock();
         held.enter(term, now);
-        let all: BTreeSet<u64> = nodes.map(|node| node.0).chain(held.known.keys().copied()).collect();
-        all.into_iter().filter(|node| held.is_open(held.known.get(node), revision, admission_bound(), now)).collect()
+        let members = topology.members.iter().map(|member| member.node.0);
+        let all: BTreeSet<u64> = members.chain(held.known.keys().copied()).collect();
+        let bound = |node: u64| admission_bound() + topology.revocation_extension([NodeId(node)]);
+        all.into_iter().filter(|node| held.is_open(held.known.get(node), revision, bound(*node), now)).collect()
     }
 }
 

@@ -169,6 +169,9 @@ async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
     let led = applied.iter().map(|(group, _)| GroupId(*group));
     let led: Vec<GroupId> = led.filter(|group| client.topology.is_open(*group)).collect();
     let request = FetchRulesRequestV1 { node: client.options.node.0, cursor, known: known.0, applied };
+    // The topology still has the previous value if the node has just been restarted with a shorter bound.
+    let recorded = client.topology.now().revocation_extension([client.options.node]);
+    let extension = recorded.min(Duration::from_secs(client.options.revocation_extension_s));
     let sent = clock.now();
     let Some(leader) = control_leader(&client.replicas) else {
         clock.sleep(Duration::from_millis(50)).await;
@@ -181,7 +184,7 @@ async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
     };
     match answer {
         FetchRulesResponseV1::Page(page) => {
-            client.rules.contact.confirmed(sent, page.latest, led.into_iter());
+            client.rules.contact.confirmed(sent, extension, page.latest, led.into_iter());
             let taken = client
                 .rules
                 .apply_page(&page)

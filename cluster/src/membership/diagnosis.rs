@@ -105,7 +105,7 @@ impl<'a> Triage<'a> {
             (1, all) => format!("1 of {all} partitions is unavailable; its agents must wait"),
             (standing @ 1.., all) => format!("{standing} of {all} partitions are unavailable; their agents must wait"),
             (0, _) if self.lacks_control_quorum() => {
-                "decisions will stop within 10 seconds, and all agents must then wait".to_owned()
+                "decisions will stop at the revocation bound, and all agents must then wait".to_owned()
             }
             (0, _) if self.status.all_agents_held => "all agents are blocked by a cluster-wide hold".to_owned(),
             (0, _) => format!("all agents are being governed{}", self.margin()),

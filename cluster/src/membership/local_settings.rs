@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 
 use itertools::Itertools;
 
+use nethical_protocol::limits::REVOCATION_BOUND_MS;
+
 use crate::runtime::options::{BackupLocation, Options};
 
 /// Returns this node's values as pairs of configuration key and text. The text omits the parts that
@@ -18,6 +20,7 @@ pub(super) fn of(options: &Options) -> Vec<(String, String)> {
     let witnesses = options.witnesses.iter().map(|witness| witness.key.to_string()).sorted().join(",");
     let settings = [
         ("cluster.replace_after_s", options.replace_after_s.to_string()),
+        ("cluster.revocation_bound_s", (REVOCATION_BOUND_MS / 1_000 + options.revocation_extension_s).to_string()),
         ("cluster.clock_jump_max_s", options.clock_jump_max_s.to_string()),
         ("raft.heartbeat_ms", options.timing.heartbeat_ms.to_string()),
         ("raft.election_min_ms", options.timing.election_min_ms.to_string()),

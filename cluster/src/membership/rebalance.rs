@@ -191,19 +191,21 @@ async fn report(membership: &Arc<Membership>) {
     }
 }
 
-/// Has this node's key pinned and its release recorded, unless the topology already contains them.
+/// Has this node's key pinned and its release and revocation bound recorded, unless the topology
+/// already contains them.
 async fn report_identity(membership: &Arc<Membership>) {
     let options = &membership.options;
     let reports = [
         Change::KeyPinned { node: options.node, key_fingerprint: options.key_fingerprint.clone() },
         Change::ReleaseAnnounced { node: options.node, release: options.release.clone() },
+        Change::RevocationBoundAnnounced { node: options.node, extension_s: options.revocation_extension_s },
     ];
     for report in reports {
         if membership.topology.is_current()
             && membership.topology.now().check(&report) == Ok(true)
             && let Err(problem) = change(&membership.control, ChangeRulesV1::Topology(report)).await
         {
-            tracing::debug!(%problem, "failed to report this node's key or release; retrying");
+            tracing::debug!(%problem, "failed to report this node's key, release or revocation bound; retrying");
         }
     }
 }

@@ -5,6 +5,10 @@
 //! timeout, called the *revocation bound*. A hold (the kill switch) can therefore be acknowledged
 //! even if a leader is unreachable, because that leader stops deciding on its own.
 //!
+//! An operator can extend the bound. A node uses an extension only after the control group has
+//! recorded it in the topology, so the group's leader always waits at least as long as the node
+//! decides. Each contact keeps the extension that applied when its request was sent.
+//!
 //! Each response reports a *control revision*, which is the version number of the configuration. A
 //! contact is valid for the node only after the node has applied that revision. Otherwise, a node
 //! that reconnects could accept a credential that was revoked while the node was disconnected.
@@ -52,8 +56,8 @@ struct Answers {
     /// send time of the request and the reported revision. Entries are ordered by time, and
     /// revisions never decrease.
     ahead: VecDeque<(Duration, ControlRevision)>,
-    /// Time of the last valid contact, measured when its request was sent. A contact is valid once
-    /// the node or group has applied the revision in the response.
+    /// Time of the last valid contact, measured when its request was sent, plus the extension of the
+    /// bound. A contact is valid once the node or group has applied the revision in the response.
     caught_up: Option<Duration>,
 }
 
@@ -79,14 +83,21 @@ impl Answers {
 impl ControlContact {
     /// Records a quorum-confirmed response from the control group. `sent` is the monotonic time at
     /// which the request was *sent*, and `revision` is the control revision that the response
-    /// reported. `groups` are the Raft groups that this node claimed to lead in the request.
-    pub fn confirmed(&self, sent: Duration, revision: ControlRevision, groups: impl Iterator<Item = GroupId>) {
+    /// reported. `groups` are the Raft groups that this node claimed to lead in the request. The
+    /// contact is valid for `extension` longer than the default bounds.
+    pub fn confirmed(
+        &self,
+        sent: Duration,
+        extension: Duration,
+        revision: ControlRevision,
+        groups: impl Iterator<Item = GroupId>,
+    ) {
         let mut last = self.last.lock();
         *last = (*last).max(Some(sent));
         drop(last);
-        self.node.lock().add(sent, revision);
+        self.node.lock().add(sent + extension, revision);
         let mut held = self.groups.lock();
-        groups.for_each(|group| held.entry(group).or_default().add(sent, revision));
+        groups.for_each(|group| held.entry(group).or_default().add(sent + extension, revision));
     }
 
     /// Returns the time since this node last reached the control group, or `None` if it never has.
@@ -129,13 +140,13 @@ impl ControlContact {
 }
 
 /// Returns how long a leader may keep deciding actions after its last valid contact with the
-/// control group.
+/// control group, without any extension.
 pub fn revocation_bound() -> Duration {
     Duration::from_millis(probe::knob("control.revocation-ms", REVOCATION_BOUND_MS))
 }
 
 /// Returns how long a node may keep accepting callers after its last valid contact with the control
-/// group.
+/// group, without any extension.
 pub fn admission_bound() -> Duration {
     revocation_bound().min(ADMISSION_MAX)
 }
@@ -174,12 +185,12 @@ mod tests {
     fn a_contact_is_valid_only_for_the_groups_listed_in_the_request() {
         let contact = ControlContact::default();
         assert_eq!(contact.silent_for(at(1)), None);
-        contact.confirmed(at(1), ControlRevision(5), std::iter::empty());
+        contact.confirmed(at(1), Duration::ZERO, ControlRevision(5), std::iter::empty());
         assert_eq!(contact.silent_for(at(4)), Some(at(3)));
         assert!(contact.check(ControlRevision(4), at(2)).is_err(), "a change is still on its way");
         assert!(contact.check(ControlRevision(5), at(2)).is_ok());
         assert!(contact.check_group(GROUP, ControlRevision(5), at(2)).is_err());
-        contact.confirmed(at(3), ControlRevision(5), std::iter::once(GROUP));
+        contact.confirmed(at(3), Duration::ZERO, ControlRevision(5), std::iter::once(GROUP));
         assert!(contact.check_group(GROUP, ControlRevision(5), at(4)).is_ok());
         assert!(contact.check_group(GROUP, ControlRevision(5), at(13)).is_err(), "the bound is over");
     }
@@ -188,17 +199,28 @@ mod tests {
     fn a_disconnected_node_stops_accepting_callers_before_it_stops_deciding() {
         let contact = ControlContact::default();
         let known = ControlRevision(5);
-        contact.confirmed(at(1), known, std::iter::empty());
+        contact.confirmed(at(1), Duration::ZERO, known, std::iter::empty());
         assert!(contact.check_admission(known, at(7)).is_ok());
         assert!(contact.check_admission(known, at(8)).is_err() && contact.check(known, at(8)).is_ok());
     }
 
     #[test]
+    fn an_extension_applies_only_to_the_contacts_that_were_made_with_it() {
+        let contact = ControlContact::default();
+        contact.confirmed(at(1), Duration::ZERO, ControlRevision(5), std::iter::once(GROUP));
+        contact.confirmed(at(20), at(100), ControlRevision(6), std::iter::once(GROUP));
+        assert!(contact.check_group(GROUP, ControlRevision(5), at(21)).is_err(), "revision 6 may be a hold");
+        assert!(contact.check_group(GROUP, ControlRevision(6), at(129)).is_ok());
+        assert!(contact.check_group(GROUP, ControlRevision(6), at(130)).is_err());
+        assert!(contact.check_admission(ControlRevision(6), at(126)).is_ok());
+    }
+
+    #[test]
     fn a_lagging_group_relies_on_the_last_response_whose_revision_it_has_applied() {
         let contact = ControlContact::default();
-        contact.confirmed(at(1), ControlRevision(5), std::iter::once(GROUP));
+        contact.confirmed(at(1), Duration::ZERO, ControlRevision(5), std::iter::once(GROUP));
         for (sent, revision) in [(2, 6), (3, 6), (4, 7)] {
-            contact.confirmed(at(sent), ControlRevision(revision), std::iter::once(GROUP));
+            contact.confirmed(at(sent), Duration::ZERO, ControlRevision(revision), std::iter::once(GROUP));
         }
         assert!(contact.check_group(GROUP, ControlRevision(5), at(10)).is_ok());
         assert!(contact.check_group(GROUP, ControlRevision(5), at(11)).is_err());

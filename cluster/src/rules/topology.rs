@@ -57,6 +57,9 @@ impl TopologyChangeV1 {
             Change::ReleaseAnnounced { node, release } => {
                 format!("node {node} runs release {} for cluster version {}", release.number, release.versions)
             }
+            Change::RevocationBoundAnnounced { node, extension_s } => {
+                format!("node {node} extends the revocation bound by {extension_s} s")
+            }
             Change::Finalized(version) => format!("upgrade to cluster version {version} finalized"),
             Change::Restored(topology) => {
                 let wrong_ns = topology.restores.last().and_then(|restore| restore.rewound_from_ns);

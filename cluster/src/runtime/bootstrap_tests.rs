@@ -29,6 +29,7 @@ fn options(nodes: impl IntoIterator<Item = u64>) -> Options {
         partitions: None,
         home: Default::default(),
         replace_after_s: 0,
+        revocation_extension_s: 0,
         replicas: 3,
         timing: Timing::default(),
         bootstrap: true,

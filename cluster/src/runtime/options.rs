@@ -46,6 +46,8 @@ pub struct Options {
     /// Number of seconds that a member may be unreachable before its replicas are moved to other
     /// nodes. 0 means never.
     pub replace_after_s: u64,
+    /// Number of seconds by which the configured revocation bound exceeds the default.
+    pub revocation_extension_s: u64,
     /// Number of replicas per Raft group.
     pub replicas: usize,
     /// Raft timers.

@@ -161,6 +161,9 @@ declare_settings! {
     replace_after_s: u64 = "cluster.replace_after_s", Integer(0, 1 << 32), default("300"),
         "If a node is unreachable for this many seconds, its replicas are rebuilt on other nodes. 0 disables this \
         replacement. Must be the same on every node.";
+    revocation_bound_s: u64 = "cluster.revocation_bound_s", Integer(10, 604_800), default("10"),
+        "Seconds for which a node keeps deciding after it has lost contact with the control group. Holds and \
+        revocations can take this long to reach an unreachable node. Must be the same on every node.";
     bootstrap: bool = "cluster.bootstrap", Flag, default("false"),
         "Whether the nodes listed under `[[peers]]` may form a new cluster when their data directories are empty.";
     joined: bool = "cluster.joined", Flag, default("false"),

@@ -201,6 +201,7 @@ fn draw_fleet(rng: &mut ChaCha12Rng, shape: &Shape) -> FleetSpec {
         zones: Vec::new(),
         homes: Vec::new(),
         replace_after_s: None,
+        revocation_extension_s: 0,
         spares: 0,
         partitions: shape.partitions.unwrap_or_else(|| rng.random_range(2..=6)),
         replicas: shape.replicas.unwrap_or_else(|| if nodes >= 5 && rng.random_ratio(1, 5) { 5 } else { 3 }),

@@ -81,6 +81,7 @@ impl PlanBuilder {
             zones: Vec::new(),
             homes: Vec::new(),
             replace_after_s: None,
+            revocation_extension_s: 0,
             spares: 0,
             partitions,
             replicas: 3,

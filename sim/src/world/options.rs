@@ -30,6 +30,7 @@ impl Fleet {
             partitions: Some(spec.partitions),
             home: spec.home(&spec.member(node).region),
             replace_after_s: spec.replace_after_s.unwrap_or(0),
+            revocation_extension_s: spec.revocation_extension_s,
             replicas: spec.replicas,
             timing: Timing { heartbeat_ms: spec.heartbeat_ms, election_min_ms, election_max_ms },
             open_tenants: false,

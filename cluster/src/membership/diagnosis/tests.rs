@@ -115,7 +115,7 @@ fn losing_the_control_quorum_soon_stops_all_decisions() {
     let next = Some("on n3.example.org, n4.example.org: pgrep -a nethical");
     expect(
         &status,
-        "2 of 5 nodes are unreachable: decisions will stop within 10 seconds, and all agents must then wait",
+        "2 of 5 nodes are unreachable: decisions will stop at the revocation bound, and all agents must then wait",
         next,
         Unavailable,
     );
@@ -143,7 +143,7 @@ fn a_leaderless_group_is_reported_even_if_all_nodes_are_reachable() {
     status = cluster(3, 12, &[]);
     status.groups[0].leader = None;
     let expected =
-        "The control group has no leader: decisions will stop within 10 seconds, and all agents must then wait";
+        "The control group has no leader: decisions will stop at the revocation bound, and all agents must then wait";
     expect(&status, expected, Some("nethical status"), Unavailable);
 }
 

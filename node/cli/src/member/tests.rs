@@ -18,6 +18,7 @@ fn view(node: u64, state: MemberState, reachable: bool) -> MemberView {
         addresses: Addresses::default(),
         key_fingerprint: String::new(),
         release: None,
+        revocation_extension_s: 0,
     };
     MemberView { member, reachable, replicas: 3, pending_deletions: vec![GroupId(7)] }
 }

@@ -170,6 +170,7 @@ mod tests {
                 addresses: Addresses::default(),
                 key_fingerprint: String::new(),
                 release: None,
+                revocation_extension_s: 0,
             },
             reachable: true,
             replicas: 0,
