@@ -24,6 +24,7 @@ use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
 use nethical_protocol::limits::{SNAPSHOT_BYTES_MAX, SNAPSHOT_LOG_BYTES};
 use nethical_protocol::probe;
 
+use super::backoff;
 use super::checksum::{self, Checksum};
 use super::codec::{self, AppendResponseV1, ChunkResponseV1, ChunkV1, TransferV1, VoteRequestV1, VoteResponseV1};
 use super::leadership::follow_leadership;
@@ -65,8 +66,10 @@ pub struct Timing {
 }
 
 impl Default for Timing {
+    /// With these timers, the leader's lease survives one lost heartbeat at a round-trip time of 330 ms.
+    /// Lease expiry and one election timeout together take at most 2.4 s.
     fn default() -> Self {
-        Self { heartbeat_ms: 200, election_min_ms: 600, election_max_ms: 900 }
+        Self { heartbeat_ms: 250, election_min_ms: 750, election_max_ms: 1_200 }
     }
 }
 
@@ -241,7 +244,11 @@ impl Group {
         let ended = Arc::new(AtomicBool::new(false));
         let leadership = follow_leadership(&env.scope, &raft, id, ended.clone());
         let timers = Arc::new(Timers::new(env.clock.clone(), Duration::from_millis(timing.heartbeat_ms)));
-        let timers_task = env.scope.spawn(timers.clone().run(raft.clone(), leadership.clone())).abort_handle();
+        let heartbeats = timers.clone().run(raft.clone(), leadership.clone());
+        let timeout_ms = timing.election_min_ms..timing.election_max_ms;
+        let elections =
+            backoff::run(env.clone(), timeout_ms, raft.clone(), log.voted_term.subscribe(), leadership.clone());
+        let timers_task = env.scope.spawn(futures::future::join(heartbeats, elections)).abort_handle();
         Ok(Self {
             inner: Arc::new(Inner {
                 id,

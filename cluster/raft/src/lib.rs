@@ -13,6 +13,7 @@
 //! - The node detects when a Raft core has stopped.
 //! - Each term has at most one leader.
 
+mod backoff;
 pub mod checksum;
 pub mod codec;
 pub mod group;

@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use nethical_env;
 use nethical_protocol::ids::{GroupId, ReplicaId};
@@ -55,6 +56,8 @@ pub struct LogStore {
     /// but it immediately treats those entries as gone. A follower that needs them is sent a
     /// snapshot instead.
     pub(super) purging: Arc<AtomicU64>,
+    /// The term of the latest vote, which is published before the vote is synced.
+    pub(super) voted_term: watch::Sender<u64>,
 }
 
 #[derive(Default)]
@@ -90,7 +93,14 @@ impl LogStore {
             inner.last = last.or(inner.purged);
         }
         let durable = Arc::new(AtomicU64::new(inner.last.map_or(0, |id| id.index)));
-        Ok(Self { wal, group, inner: Arc::new(Mutex::new(inner)), durable, purging: Arc::default() })
+        Ok(Self {
+            wal,
+            group,
+            inner: Arc::new(Mutex::new(inner)),
+            durable,
+            purging: Arc::default(),
+            voted_term: watch::Sender::new(0),
+        })
     }
 
     /// Reports the replica's initial state to a simulator.
@@ -303,6 +313,7 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        self.voted_term.send_replace(vote.leader_id.term);
         nethical_env::pass(self.wal.clock(), "vote.before").await;
         let saved = self.wal.save_vote(self.group, VoteV1::from(*vote).to_bytes());
         if !probe::planted("vote-not-synced") {

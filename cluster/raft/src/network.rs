@@ -46,6 +46,9 @@ const APPEND_BYTES_IN_FLIGHT_MAX: usize = 2 * FRAME_BYTES_MAX;
 /// lane. The transport cannot withdraw abandoned appends, so after a premature timeout on a slow link,
 /// the resent appends would queue behind them and time out too. The follower would never catch up.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(120);
+/// Timeout for the response to a vote request. The voter syncs its vote first, so the timeout covers the
+/// longest election after [backing off](super::backoff).
+const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the response to a snapshot chunk. Chunks have the lowest priority on their connection.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Minimum timeout for the response to a heartbeat. It exceeds the 330 ms round trip between the
@@ -143,7 +146,7 @@ impl Peer {
         &self,
         kind: u16,
         rpc: VoteRequest<Types>,
-        option: RPCOption,
+        timeout: Duration,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let request = VoteRequestV1 {
             group: self.group,
@@ -152,7 +155,7 @@ impl Peer {
             last: rpc.last_log_id.map(Into::into),
             transfer_from: rpc.leadership_transfer_from.map(Into::into),
         };
-        let answer = self.send_request(Lane::Pulse, kind, request.to_bytes(), option.soft_ttl()).await?;
+        let answer = self.send_request(Lane::Pulse, kind, request.to_bytes(), timeout).await?;
         let VoteResponseV1::Vote { vote, last, granted } = VoteResponseV1::from_bytes(&answer)? else {
             return Err(absent());
         };
@@ -248,12 +251,8 @@ impl RaftNetworkV2<Types> for Peer {
         Box::pin(async move { Ok(answers.boxed()) })
     }
 
-    async fn vote(
-        &mut self,
-        rpc: VoteRequest<Types>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.request_vote(codec::KIND_VOTE, rpc, option).await
+    async fn vote(&mut self, rpc: VoteRequest<Types>, _: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.request_vote(codec::KIND_VOTE, rpc, VOTE_TIMEOUT).await
     }
 
     async fn pre_vote(
@@ -261,7 +260,7 @@ impl RaftNetworkV2<Types> for Peer {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.request_vote(codec::KIND_PRE_VOTE, rpc, option).await
+        self.request_vote(codec::KIND_PRE_VOTE, rpc, option.hard_ttl()).await
     }
 
     async fn full_snapshot(

@@ -4,7 +4,7 @@
 //! this module, all of them wake together once per interval. Their heartbeats to the same peer can
 //! then share a datagram.
 //!
-//! Election timeouts are handled by openraft. Raft's safety does not depend on these timers.
+//! Election timeouts are handled by openraft and [`super::backoff`]. Raft's safety does not depend on these timers.
 
 use std::sync::Arc;
 use std::time::Duration;

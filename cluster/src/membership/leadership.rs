@@ -41,7 +41,7 @@ enum Unfit {
     FlappingLink,
     /// The node cannot replicate to one of the group's running replicas.
     BrokenLink,
-    /// The node can replicate entries, but its syncs are too slow for elections.
+    /// The node can replicate entries, but its syncs delay every decision that needs its replica.
     SlowDisk,
     /// The node will stop deciding at the revocation bound.
     NoControlContact,
@@ -85,7 +85,7 @@ fn assess(
 struct Candidate {
     replica: ReplicaId,
     unfit: Option<Unfit>,
-    /// Whether the node is running and can sync a vote before an election times out.
+    /// Whether the node is running and its disk is not stalled.
     can_vote: bool,
     /// The highest index that the replica has acknowledged.
     matched: u64,
@@ -97,8 +97,8 @@ struct Candidate {
     is_at_home: bool,
 }
 
-/// Returns `true` if a majority of the voters can sync a vote in time. Otherwise an election would
-/// time out and leave the group without a leader.
+/// Returns `true` if a majority of the voters can vote. Otherwise an election would leave the group
+/// without a leader.
 fn can_elect(leader_can_vote: bool, candidates: &[Candidate]) -> bool {
     let votes = usize::from(leader_can_vote) + candidates.iter().filter(|candidate| candidate.can_vote).count();
     2 * votes > candidates.len() + 1
@@ -109,10 +109,10 @@ fn can_elect(leader_can_vote: bool, candidates: &[Candidate]) -> bool {
 /// A leader without a quorum steps down for any voter. It cannot commit anything, but its heartbeats
 /// may still reach the followers and prevent an election. The transfer stops the heartbeats, so
 /// either the successor receives the transfer request or an election starts.
-fn choose_successor(leader: Unfit, leader_can_vote: bool, candidates: &[Candidate]) -> Option<ReplicaId> {
+fn choose_successor(leader: Unfit, candidates: &[Candidate]) -> Option<ReplicaId> {
     let is_blocked = leader == Unfit::InboundBlocked;
     let can_commit = leader.is_minor() || is_blocked;
-    if can_commit && !can_elect(leader_can_vote && !is_blocked, candidates) {
+    if can_commit && !can_elect(!is_blocked, candidates) {
         return None;
     }
 
@@ -165,7 +165,7 @@ impl LeadershipRound {
         let inbound = membership.check_inbound().is_err().then_some(Unfit::InboundBlocked);
         if let Some(unfit) = assess(health, &own_health, |node| hosts_replica(progress, node)).max(inbound) {
             let candidates = candidates(membership, group, progress, index_min);
-            let successor = choose_successor(unfit, own_health.syncs_promptly(), &candidates);
+            let successor = choose_successor(unfit, &candidates);
             if let Some(successor) = self.after_grace(unfit, successor, now) {
                 if self.should_log(progress.term) {
                     tracing::warn!(partition = %group.id(), reason = ?unfit, %successor, "this node is unfit to \
@@ -245,7 +245,7 @@ fn candidates(membership: &Membership, group: &Group, progress: &Progress, index
             replica: ReplicaId(replica),
             unfit: assess(health.as_ref(), &own_health, |other| hosts_replica(progress, other)),
             // A node behind a broken link is running, and a successor may be able to reach it.
-            can_vote: health.as_ref().map_or(own_health.broken_links.contains(&node), NodeHealthV1::syncs_promptly),
+            can_vote: health.as_ref().map_or(own_health.broken_links.contains(&node), |health| !health.is_disk_stalled),
             matched: matched.unwrap_or(0),
             is_caught_up: matched.is_some_and(|matched| matched >= index_min),
             is_up: is_up(&topology, node),
@@ -315,7 +315,7 @@ mod tests {
     const SKEWED: Unfit = Unfit::Host(NodeFault::ClockSkew);
 
     fn can_vote(unfit: Option<Unfit>) -> bool {
-        !matches!(unfit, Some(Unfit::SlowDisk | STALLED | Unfit::Unreachable))
+        !matches!(unfit, Some(STALLED | Unfit::Unreachable))
     }
 
     fn voter(replica: u64, unfit: Option<Unfit>) -> Candidate {
@@ -331,7 +331,7 @@ mod tests {
     }
 
     fn chosen(leader: Unfit, candidates: &[Candidate]) -> Option<u64> {
-        choose_successor(leader, can_vote(Some(leader)), candidates).map(|replica| replica.0)
+        choose_successor(leader, candidates).map(|replica| replica.0)
     }
 
     #[test]
@@ -379,16 +379,16 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_can_commit_stays_if_the_election_would_need_a_slow_disk() {
+    fn a_leader_that_can_commit_stays_if_an_election_would_have_no_quorum() {
         let successor = |third| chosen(Unfit::SlowDisk, &[voter(2, None), voter(3, third)]);
         assert!(successor(None).is_some());
         assert_eq!(successor(Some(Unfit::BrokenLink)), Some(2));
-        assert_eq!(successor(Some(Unfit::SlowDisk)), None);
-        assert_eq!(successor(Some(Unfit::Unreachable)), None);
+        assert_eq!(successor(Some(Unfit::SlowDisk)), Some(2));
+        assert_eq!(successor(Some(Unfit::Unreachable)), Some(2));
 
-        let slow = [voter(2, Some(Unfit::SlowDisk)), voter(3, Some(Unfit::Unreachable))];
-        assert_eq!(chosen(Unfit::NoControlContact, &slow), None);
-        assert_eq!(chosen(STALLED, &slow), Some(2), "a leader that cannot commit has nothing to lose");
+        let minority = [voter(2, None), voter(3, Some(STALLED)), voter(4, Some(Unfit::Unreachable))];
+        assert_eq!(chosen(Unfit::NoControlContact, &minority), None);
+        assert_eq!(chosen(STALLED, &minority), Some(2), "a leader that cannot commit has nothing to lose");
     }
 
     #[test]

@@ -44,7 +44,7 @@ message! {
         pub is_disk_full: bool,
         /// Whether writes to the write-ahead log or an audit log hang or take seconds.
         pub is_disk_stalled: bool,
-        /// Whether writes to the write-ahead log have recently been too slow for elections.
+        /// Whether writes to the write-ahead log have recently taken half a second or more.
         pub is_disk_slow: bool,
         /// Whether the wall clock disagrees with the clocks of the other nodes.
         pub is_clock_skewed: bool,

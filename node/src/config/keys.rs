@@ -217,11 +217,11 @@ declare_settings! {
     health_listen: Option<SocketAddr> = "listen.health", Listen, OPTIONAL,
         "Address of an optional listener that serves only /livez, /readyz and /metrics, so that health checks do not \
         queue behind client traffic.";
-    heartbeat_ms: u64 = "raft.heartbeat_ms", Integer(20, 10_000), default("200"),
+    heartbeat_ms: u64 = "raft.heartbeat_ms", Integer(20, 10_000), default("250"),
         "Interval between Raft heartbeats, in milliseconds.";
-    election_min_ms: u64 = "raft.election_min_ms", Integer(50, 60_000), default("600"),
-        "Minimum Raft election timeout, in milliseconds.";
-    election_max_ms: u64 = "raft.election_max_ms", Integer(60, 60_000), default("900"),
+    election_min_ms: u64 = "raft.election_min_ms", Integer(50, 60_000), default("750"),
+        "Minimum Raft election timeout, in milliseconds. The timeouts double after each failed election.";
+    election_max_ms: u64 = "raft.election_max_ms", Integer(60, 60_000), default("1200"),
         "Maximum Raft election timeout, in milliseconds. This is also the duration of the leader lease, during which \
         no other leader can be elected.";
     body_bytes_max: usize = "listener.body_bytes_max", Integer(1_024, 2_097_152), default("1048576"),

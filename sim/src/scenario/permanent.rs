@@ -161,7 +161,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "all-disks-become-slow",
-        what: "Each disk sync takes 700 ms on all nodes, so an election would time out and the leaders must stay.",
+        what: "Each disk sync takes 700 ms on all nodes.",
         expected: Expected::Good,
         seen: &[],
         bounds: USUAL,

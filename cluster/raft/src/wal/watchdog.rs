@@ -17,8 +17,7 @@ const STALLED_AFTER: Duration = Duration::from_secs(2);
 /// A stall ends with the first batch that takes less than this. The gap to [`STALLED_AFTER`]
 /// prevents flapping on a disk whose latency is close to that limit.
 const RECOVERED_BELOW: Duration = Duration::from_secs(1);
-/// A batch is slow if it takes this long. With the default election timeout, a replica must sync its
-/// vote within about this time, so elections that depend on a slower disk time out.
+/// A batch is slow if it takes this long.
 const SLOW_BATCH: Duration = Duration::from_millis(500);
 /// Minimum time for which a disk counts as slow after its last slow batch. It keeps leadership from
 /// returning to a disk that is slow intermittently.
