@@ -42,6 +42,7 @@ pub const PLANTED: &[(&str, &str)] = &[
         "A hold is acknowledged after the default revocation bound, although it is extended.",
     ),
     ("elections-do-not-back-off", "The election timeout stays the same after failed elections."),
+    ("control-votes-spread-over-two-regions", "The control group's voters are spread evenly over two regions."),
     ("lease-granted-twice", "A parent partition does not record the leases that it granted to other partitions."),
     ("lease-returned-and-kept", "A partition spends a lease after returning it to the parent partition."),
     ("acknowledge-before-sync", "The WAL writer reports a batch as durable before it syncs the batch."),

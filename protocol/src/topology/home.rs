@@ -34,7 +34,7 @@ const NAME_BYTES_MAX: usize = 63;
 /// Maximum number of regions in a residency.
 const RESIDENCY_REGIONS_MAX: usize = 64;
 /// Minimum number of regions or zones needed to survive the loss of any one of them.
-const FAILURE_DOMAINS_MIN: usize = 3;
+pub(super) const FAILURE_DOMAINS_MIN: usize = 3;
 
 word_enum! {
     /// The largest failure that a home should survive.

@@ -1,8 +1,11 @@
 //! Tests that homes keep their leaders in their region, their voters spread across failure domains,
 //! and their records within their residency.
 
+use proptest::prelude::*;
+
 use super::*;
 use crate::topology::home::SurvivalGoal;
+use crate::topology::survival::Survival;
 
 const ZONES: [&str; 3] = ["eu/a", "eu/b", "eu/c"];
 
@@ -109,6 +112,63 @@ fn the_control_group_has_five_voters_on_five_nodes_unless_three_are_more_resilie
     voters.push(wanted(&topology, GroupId::CONTROL).len());
     assert_eq!(voters, [3, 5, 3]);
     assert_eq!(wanted(&default_cluster(&["a", "a", "a", "b", "c"]), GroupId::CONTROL).len(), 3);
+}
+
+#[test]
+fn a_second_region_gets_no_votes_in_the_control_group() {
+    let mut topology = default_cluster(&ZONES);
+    for place in ["us/a", "us/b", "us/c", "us/d"] {
+        join(&mut topology, place);
+    }
+    settle(&mut topology);
+    assert!(wanted(&topology, GroupId::CONTROL).iter().all(|node| topology.region(*node) == "eu"), "{topology:?}");
+    assert_eq!(topology.survival(None).to_string(), "survives any one zone; does not survive the loss of eu");
+}
+
+/// Returns how many of the three kinds of failure a home survives, and the other regions that it needs.
+fn resilience(topology: &Topology, home: &HomeSpec) -> (usize, BTreeSet<String>) {
+    let Survival { regions, zones, nodes } = topology.survival(Some(&home.name));
+    let survived = [nodes.is_empty(), zones.expect("all nodes have zones").is_empty(), regions.is_empty()];
+    let needed = regions.into_iter().filter(|region| *region != home.region).collect();
+    (survived.into_iter().filter(|is_survived| *is_survived).count(), needed)
+}
+
+/// Like [`settle`], but without handoffs, which take most of the time.
+fn settle_replicas(topology: &mut Topology) {
+    // A home's initial partitions receive no slots.
+    topology.homes.iter_mut().for_each(|home| home.first_partitions = (0..32).map(GroupId).collect());
+    settle(topology);
+}
+
+const PLACES: [&str; 8] = ["eu/a", "eu/b", "eu/c", "us/a", "us/b", "us/c", "ap/a", "ap/b"];
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    #[test]
+    fn adding_a_node_never_lowers_what_a_home_survives(
+        places in prop::collection::vec(prop::sample::select(&PLACES[..]), 2..10),
+        initial in 1..6usize,
+        residency in prop::sample::select(vec![&[][..], &["eu"], &["eu", "us"]]),
+    ) {
+        let (initial, later) = places.split_at(initial.min(places.len()));
+        let mut topology = cluster(initial, resident(residency)).expect("valid");
+        // Without slots, the planner makes no handoffs, which are slow and do not affect the result.
+        topology.homes.iter_mut().for_each(|home| home.slots.truncate(1));
+        settle(&mut topology);
+
+        for place in later {
+            let before = topology.clone();
+            join(&mut topology, place);
+            settle(&mut topology);
+            for Home { spec, .. } in &before.homes {
+                let (old_level, old_needed) = resilience(&before, spec);
+                let (level, needed) = resilience(&topology, spec);
+                let is_no_worse = level > old_level || (level == old_level && needed.is_subset(&old_needed));
+                prop_assert!(is_no_worse, "home {} with a node in {place}: {topology:?}", spec.name);
+            }
+        }
+    }
 }
 
 #[test]
