@@ -1,9 +1,10 @@
-//! Consistent hashing, used to assign hash slots to a home's initial partitions, and Raft groups to
-//! nodes.
+//! Consistent hashing, used to assign hash slots to partitions and Raft groups to nodes, both at
+//! bootstrap and when a cluster grows.
 //!
 //! Every node computes the same hash ring, because the points on the ring are hashed from raw bytes
 //! with fixed SipHash keys and inserted in sorted order.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 
@@ -89,63 +90,125 @@ fn walk(ring: &HashRing<Point>, count: usize, key: &[u8]) -> Vec<u64> {
     Vec::new()
 }
 
-/// Builds a home's initial slot table by assigning the 4,096 hash slots to `partitions`, which must
-/// not be empty. After bootstrap, the table is replicated state. It then changes only through
-/// handoffs, which migrate slots between partitions.
-pub fn fill_slots(partitions: &[GroupId]) -> Vec<GroupId> {
-    let ring = ring_of(partitions.iter().map(|group| u64::from(group.0)));
-    (0..SLOTS)
-        .map(|slot| {
-            let mut key = *b"slot00";
-            key[4..].copy_from_slice(&Slot(slot).0.to_le_bytes());
-            let point = ring.get(&Raw(&key)).expect("a home has at least one partition");
-            GroupId(point.owner as u32)
-        })
+/// Returns a slot table that divides the 4,096 hash slots equally among `partitions`, which must not
+/// be empty.
+///
+/// `current` is the table to start from, and is empty for a new home. Only slots of partitions with
+/// more than their share move, so their number is the minimum. Slots in `fixed` never move.
+///
+/// This is consistent hashing with bounded loads (Mirrokni, Thorup and Zadimoghaddam, SODA 2018). A
+/// slot moves to its successor on the ring, unless that partition is full. The remaining slots
+/// continue clockwise, on a ring without the full partitions.
+pub fn assign_slots(current: &[GroupId], partitions: &[GroupId], fixed: &BTreeSet<Slot>) -> Vec<GroupId> {
+    let mut table: Vec<Option<GroupId>> = (0..usize::from(SLOTS)).map(|slot| current.get(slot).copied()).collect();
+    let mut surplus = surpluses(current, partitions);
+
+    let mut candidates = partitions.to_vec();
+    while !candidates.is_empty() {
+        let ring = ring_of(candidates.iter().map(|group| u64::from(group.0)));
+        for (slot, owner) in (0..SLOTS).map(Slot).zip(&mut table) {
+            let may_move =
+                |owner: GroupId| surplus.get(&owner).is_some_and(|extra| *extra > 0) && !fixed.contains(&slot);
+            if !owner.is_none_or(may_move) {
+                continue;
+            }
+            let successor = successor_of(&ring, slot);
+            if surplus[&successor] < 0 {
+                *surplus.entry(successor).or_default() += 1;
+                if let Some(previous) = owner.replace(successor) {
+                    *surplus.entry(previous).or_default() -= 1;
+                }
+            }
+        }
+
+        // If no candidate has become full, every slot that may move has moved.
+        let before = candidates.len();
+        candidates.retain(|group| surplus[group] < 0);
+        if candidates.len() == before {
+            break;
+        }
+    }
+    table.into_iter().map(|owner| owner.expect("the shares add up to the number of slots")).collect()
+}
+
+/// Returns the number of slots that each partition has beyond its share, which is negative if it has
+/// too few. The remainder of the division stays with the partitions that have the most slots.
+fn surpluses(table: &[GroupId], partitions: &[GroupId]) -> BTreeMap<GroupId, isize> {
+    let count = |group: &GroupId| table.iter().filter(|owner| *owner == group).count();
+    let mut counts: Vec<(GroupId, usize)> = partitions.iter().map(|group| (*group, count(group))).collect();
+    counts.sort_by_key(|(_, count)| Reverse(*count));
+
+    let slots = usize::from(SLOTS);
+    let share = |rank: usize| slots / partitions.len() + usize::from(rank < slots % partitions.len());
+    counts
+        .into_iter()
+        .enumerate()
+        .map(|(rank, (group, count))| (group, count as isize - share(rank) as isize))
         .collect()
 }
 
-/// Returns the preference list of each Raft group, as in Dynamo (DeCandia et al., SOSP 2007,
+fn successor_of(ring: &HashRing<Point>, slot: Slot) -> GroupId {
+    let mut key = *b"slot00";
+    key[4..].copy_from_slice(&slot.0.to_le_bytes());
+    GroupId(ring.get(&Raw(&key)).expect("the ring is not empty").owner as u32)
+}
+
+/// Returns the preference list of a Raft group, as in Dynamo (DeCandia et al., SOSP 2007,
 /// section 4.3). The list contains all nodes in clockwise order from the group's position on the
 /// ring.
-pub fn preference_lists(
-    groups: impl IntoIterator<Item = GroupId>,
-    nodes: impl IntoIterator<Item = NodeId>,
-) -> BTreeMap<GroupId, Vec<NodeId>> {
-    let nodes: Vec<u64> = nodes.into_iter().map(|node| node.0).collect();
-    let ring = ring_of(nodes.iter().copied());
-    let list_of = |group: GroupId| {
-        let mut key = *b"group0000";
-        key[5..].copy_from_slice(&group.0.to_le_bytes());
-        walk(&ring, nodes.len(), &key).into_iter().map(NodeId).collect()
-    };
-    groups.into_iter().map(|group| (group, list_of(group))).collect()
+pub fn preference_list(group: GroupId, nodes: &BTreeSet<NodeId>) -> Vec<NodeId> {
+    let ring = ring_of(nodes.iter().map(|node| node.0));
+    let mut key = *b"group0000";
+    key[5..].copy_from_slice(&group.0.to_le_bytes());
+    walk(&ring, nodes.len(), &key).into_iter().map(NodeId).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_initial_slot_table_never_changes() {
-        let table = fill_slots(&(2..14).map(GroupId).collect::<Vec<_>>());
-        let start: Vec<u32> = table[..16].iter().map(|group| group.0).collect();
-        assert_eq!(start, PINNED_SLOTS);
-        let mut counts = std::collections::BTreeMap::new();
-        table.iter().for_each(|group| *counts.entry(group.0).or_insert(0u32) += 1);
-        assert_eq!(counts.len(), 12, "every partition owns slots");
-        let most = *counts.values().max().expect("counts");
-        assert!(most * 12 < 4096 * 13 / 10, "the fullest partition has {most} of 4,096 slots");
+    const NO_SLOTS: &BTreeSet<Slot> = &BTreeSet::new();
+
+    fn groups(count: u32) -> Vec<GroupId> {
+        (2..2 + count).map(GroupId).collect()
     }
 
-    /// Never edit these values. If the slot table changed, existing agent state would be looked up
-    /// in the wrong partition.
-    const PINNED_SLOTS: [u32; 16] = [12, 13, 5, 5, 10, 2, 6, 3, 8, 13, 4, 10, 6, 2, 7, 9];
+    #[test]
+    fn every_node_computes_the_same_balanced_table() {
+        let table = assign_slots(&[], &groups(12), NO_SLOTS);
+        let start: Vec<u32> = table[..16].iter().map(|group| group.0).collect();
+        assert_eq!(start, [12, 13, 5, 5, 10, 2, 6, 3, 8, 13, 4, 10, 6, 2, 7, 9]);
+        assert!(surpluses(&table, &groups(12)).values().all(|surplus| *surplus == 0));
+    }
+
+    #[test]
+    fn a_new_partition_takes_only_its_share_and_mostly_its_own_arcs_of_the_ring() {
+        let before = assign_slots(&[], &groups(3), NO_SLOTS);
+        let after = assign_slots(&before, &groups(4), NO_SLOTS);
+        let moved: Vec<u16> =
+            (0..SLOTS).filter(|slot| before[usize::from(*slot)] != after[usize::from(*slot)]).collect();
+        assert_eq!(moved.len(), 1_024);
+
+        let ring = ring_of(2..6);
+        let on_own_arcs = moved.iter().filter(|slot| successor_of(&ring, Slot(**slot)) == GroupId(5)).count();
+        assert!(on_own_arcs > 850, "{on_own_arcs}");
+    }
+
+    #[test]
+    fn other_slots_move_in_place_of_fixed_ones() {
+        let before = assign_slots(&[], &groups(1), NO_SLOTS);
+        let moved = |fixed: u16| {
+            let after = assign_slots(&before, &groups(2), &(0..fixed).map(Slot).collect());
+            assert_eq!(after[..usize::from(fixed)], before[..usize::from(fixed)]);
+            after.iter().filter(|owner| **owner == GroupId(3)).count()
+        };
+        assert_eq!([moved(1_000), moved(4_000)], [2_048, 96]);
+    }
 
     #[test]
     fn adding_an_eleventh_node_moves_about_an_eleventh_of_the_groups() {
-        let [before, after] = [10, 11].map(|nodes| preference_lists((0..2_000).map(GroupId), (1..=nodes).map(NodeId)));
-        assert!(after.values().all(|list| list.len() == 11));
-        let moved = before.iter().filter(|(group, list)| list[0] != after[group][0]).count();
-        assert!((120..260).contains(&moved), "{moved} of 2,000 moved; 182 are ideal");
+        let first = |group, nodes| preference_list(GroupId(group), &(1..=nodes).map(NodeId).collect())[0];
+        let moved = (0..110).filter(|group| first(*group, 10) != first(*group, 11)).count();
+        assert!((3..=20).contains(&moved), "{moved} of 110 moved; 10 are ideal");
     }
 }

@@ -691,12 +691,7 @@ impl Topology {
             Change::Measured { node, round_trips_ms } => {
                 self.round_trips.entry(self.region(*node).to_owned()).or_default().extend(round_trips_ms.clone());
             }
-            Change::HomeCreated(spec) => {
-                let spec = spec.clone();
-                let slots = Vec::new();
-                let first_partitions = Vec::new();
-                self.homes.push(Home { spec, slots, first_partitions, grows: true, handoff: None });
-            }
+            Change::HomeCreated(spec) => self.homes.push(Home::new(spec.clone())),
             Change::HomeChanged { spec, .. } => {
                 self.homes
                     .iter_mut()

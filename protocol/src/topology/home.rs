@@ -105,9 +105,19 @@ pub struct Home {
     pub grows: bool,
     /// The slot handoff that is in progress, if any.
     pub handoff: Option<Handoff>,
+    /// The slots that were offered in a handoff, but that their partition had to keep. They are
+    /// forgotten when the next partition opens.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub kept_slots: BTreeSet<Slot>,
 }
 
 impl Home {
+    /// Creates a home that has no partitions yet.
+    pub(super) fn new(spec: HomeSpec) -> Self {
+        let (slots, first_partitions, kept_slots) = Default::default();
+        Self { spec, slots, first_partitions, grows: true, handoff: None, kept_slots }
+    }
+
     /// Returns the partition that owns `slot`, or `None` if the home has no open partition yet.
     pub fn partition_of(&self, slot: Slot) -> Option<GroupId> {
         self.slots.get(usize::from(slot.0)).copied()
@@ -480,14 +490,22 @@ impl Topology {
     pub(super) fn end_handoff(&mut self, id: u64, moved: &[Slot]) {
         for home in &mut self.homes {
             if let Some(handoff) = home.handoff.take_if(|handoff| handoff.id == id) {
-                moved.iter().for_each(|slot| home.slots[usize::from(slot.0)] = handoff.to);
+                if handoff.decision == Some(HandoffDecision::Commit) {
+                    home.kept_slots.extend(&handoff.slots);
+                }
+                for slot in moved {
+                    home.slots[usize::from(slot.0)] = handoff.to;
+                    home.kept_slots.remove(slot);
+                }
             }
         }
     }
 
     pub(super) fn open_partition(&mut self, group: GroupId) {
         self.with_placement(group, |placement| placement.is_open = true);
-        if let Some(home) = self.home_of_mut(group).filter(|home| home.slots.is_empty()) {
+        let Some(home) = self.home_of_mut(group) else { return };
+        home.kept_slots.clear();
+        if home.slots.is_empty() {
             home.slots = vec![group; usize::from(SLOTS)];
             home.first_partitions = vec![group];
         }

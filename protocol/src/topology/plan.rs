@@ -2,8 +2,8 @@
 //! change at a time.
 //!
 //! The planner consists of pure functions, so that every node, the simulator and `--dry-run`
-//! compute the same result. The initial placement comes from a consistent hash ring. After that,
-//! the planner performs a local search with the following goals, in order of priority:
+//! compute the same result. A consistent hash ring chooses the nodes and the slots of every new
+//! partition. The planner then performs a local search with the following goals, in order of priority:
 //!
 //! 1. Every Raft group has its target number of voters, on members that are reachable and not
 //!    leaving.
@@ -25,13 +25,15 @@ use super::home::{Handoff, Home, HomeSpec};
 use super::{Change, MOVES_MAX, Member, MemberState, Placement, RoundTrips, Topology};
 use crate::ids::{GroupId, NodeId, Slot};
 use crate::limits::{HOMES_MAX, PARTITIONS_MAX, SLOTS};
-use crate::ring::{RingNode, fill_slots, preference_lists};
+use crate::ring::{RingNode, assign_slots, preference_list};
 
 /// Maximum number of partitions that can move concurrently.
 pub const MOVING_MAX: usize = 2;
 /// Maximum number of hash slots in one handoff, which migrates slots between partitions. Agents in
 /// these slots must wait until the handoff ends.
 const HANDOFF_SLOTS_MAX: usize = 256;
+/// A partition may lack this fraction of its share of the slots, which avoids tiny handoffs.
+const SHORTFALL_DIVISOR: usize = 32;
 
 impl Topology {
     /// Returns the topology of a new cluster before any homes are added. It contains the members
@@ -76,8 +78,8 @@ impl Topology {
         };
         for (spec, count) in homes.iter().zip(counts) {
             let first_partitions: Vec<GroupId> = (self.next_group.0..).take(count).map(GroupId).collect();
-            let slots = fill_slots(&first_partitions);
-            self.homes.push(Home { spec: spec.clone(), slots, first_partitions, grows: false, handoff: None });
+            let slots = assign_slots(&[], &first_partitions, &BTreeSet::new());
+            self.homes.push(Home { slots, first_partitions, grows: false, ..Home::new(spec.clone()) });
             self.bootstrap_groups(&spec.name, count);
         }
         self.balance_at_once();
@@ -96,18 +98,21 @@ impl Topology {
     /// Adds `count` Raft groups to `home`. The initial members bootstrap these groups, so their
     /// Raft membership counts as confirmed (`is_settled`) from the start.
     pub(super) fn bootstrap_groups(&mut self, home: &str, count: usize) {
-        let groups = (self.next_group.0..).take(count).map(GroupId);
-        for (group, order) in preference_lists(groups, self.hosts()) {
-            let wanted = self.first_voters(home, Vec::new(), &order);
+        let hosts = self.hosts().collect();
+        for group in (self.next_group.0..).take(count).map(GroupId) {
+            let wanted = self.first_voters(home, &hosts, &[]);
             self.groups.push(Placement { is_settled: true, is_open: true, ..Placement::new(group, home, wanted) });
             self.next_group = GroupId(group.0 + 1);
         }
     }
 
-    /// Chooses the voters of a new Raft group by extending `voters` with the best of the
-    /// `candidates`.
-    fn first_voters(&self, home: &str, mut voters: Vec<NodeId>, candidates: &[NodeId]) -> Vec<NodeId> {
-        let mut allowed: Vec<NodeId> = candidates.iter().copied().filter(|node| self.may_hold(home, *node)).collect();
+    /// Chooses the voters of the next new Raft group among `hosts`. They are the first nodes on the ring
+    /// that satisfy the home's residency and are spread best. If any of `leaders` is a host, the first
+    /// of them on the ring becomes the preferred leader.
+    fn first_voters(&self, home: &str, hosts: &BTreeSet<NodeId>, leaders: &[NodeId]) -> Vec<NodeId> {
+        let mut allowed = preference_list(self.next_group, hosts);
+        allowed.retain(|node| self.may_hold(home, *node));
+        let mut voters = Vec::from_iter(allowed.iter().copied().find(|node| leaders.contains(node)));
         let count = voters_max(allowed.len(), self.voters_wanted(home));
         if self.is_single_for_now(count) {
             // With fewer than three nodes, each Raft group has a single replica. Put all groups on
@@ -222,29 +227,38 @@ impl Topology {
         growing.find_map(|home| self.handoff(home, present).or_else(|| self.added(&home.spec, takers)))
     }
 
-    /// Plans a handoff of hash slots within a home, from the partition with the most slots to the
-    /// partition with the fewest. The home's initial partitions are never chosen as the
-    /// destination.
+    /// Plans a handoff that brings a home closer to the slot table that the ring assigns. The home's
+    /// initial partitions are never chosen as the destination.
     fn handoff(&self, home: &Home, present: &BTreeSet<NodeId>) -> Option<Change> {
-        let mut counts = self.slot_counts(home);
+        let counts = self.slot_counts(home);
         let share = usize::from(SLOTS).checked_div(counts.len()).filter(|_| home.handoff.is_none())?;
-        let is_whole = |one: &Placement| one.wanted.iter().all(|node| present.contains(node));
-        counts.retain(|group, _| self.placement(*group).is_some_and(is_whole));
-        let (from, most) = counts.iter().max_by_key(|(_, count)| **count)?;
-        let added = counts.iter().filter(|(group, _)| !home.first_partitions.contains(group));
-        // A partition may have up to 10% fewer slots than its fair share, which avoids many small
-        // handoffs.
-        let enough = share * 9 / 10;
-        let (to, least) = added.min_by_key(|(_, count)| **count).filter(|(_, count)| **count < enough)?;
-        let count = (share - least).min(most.saturating_sub(enough)).min(HANDOFF_SLOTS_MAX);
-        // Start each handoff at a different offset in the source's list of slots. Otherwise, slots
-        // that cannot move would be offered again in every handoff.
-        let mut slots: Vec<Slot> = home.slots_of(*from).collect();
-        slots.rotate_left((self.epoch as usize * HANDOFF_SLOTS_MAX).checked_rem(*most)?);
-        slots.truncate(count);
-        slots.sort_unstable();
-        let handoff = Handoff { id: self.epoch, from: *from, to: *to, slots, decision: None };
-        (count > 0).then_some(Change::HandoffBegun(handoff))
+        let is_whole = |group: &GroupId| {
+            self.placement(*group).is_some_and(|one| one.wanted.iter().all(|node| present.contains(node)))
+        };
+        let is_receiver = |group: &GroupId| {
+            counts[group] < share - share / SHORTFALL_DIVISOR
+                && !home.first_partitions.contains(group)
+                && is_whole(group)
+        };
+        let partitions: Vec<GroupId> = counts.keys().copied().collect();
+        if !partitions.iter().any(is_receiver) {
+            return None;
+        }
+
+        let largest_move = |fixed: &BTreeSet<Slot>| {
+            let target = assign_slots(&home.slots, &partitions, fixed);
+            let mut moves: BTreeMap<(GroupId, GroupId), Vec<Slot>> = BTreeMap::new();
+            for (slot, (from, to)) in (0..SLOTS).zip(home.slots.iter().zip(target)) {
+                if *from != to && is_whole(from) && is_receiver(&to) {
+                    moves.entry((*from, to)).or_default().push(Slot(slot));
+                }
+            }
+            moves.into_iter().max_by_key(|(_, slots)| slots.len())
+        };
+        // Slots that could not move before are offered again only if there are no others.
+        let ((from, to), mut slots) = largest_move(&home.kept_slots).or_else(|| largest_move(&BTreeSet::new()))?;
+        slots.truncate(HANDOFF_SLOTS_MAX);
+        Some(Change::HandoffBegun(Handoff { id: self.epoch, from, to, slots, decision: None }))
     }
 
     /// Returns a change that adds a partition to a home, if the home has fewer partitions than
@@ -256,10 +270,11 @@ impl Topology {
             return None;
         }
         let is_idle = |node: &NodeId| takers.contains(node) && own.iter().all(|one| one.wanted[0] != *node);
-        let leader = self.leaders_of(spec).into_iter().find(is_idle)?;
-        let mut candidates: Vec<NodeId> = takers.iter().copied().collect();
-        candidates.sort_by_cached_key(|node| self.load(*node));
-        let wanted = self.first_voters(&spec.name, vec![leader], &candidates);
+        let idle: Vec<NodeId> = self.leaders_of(spec).into_iter().filter(is_idle).collect();
+        if idle.is_empty() {
+            return None;
+        }
+        let wanted = self.first_voters(&spec.name, takers, &idle);
         // Wait for temporarily unreachable nodes, instead of starting the partition with fewer
         // replicas than it could have.
         let allowed = self.staying().filter(|member| spec.allows(&member.region) && !member.presumed_dead).count();

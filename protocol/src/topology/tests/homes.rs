@@ -153,18 +153,17 @@ proptest! {
     ) {
         let (initial, later) = places.split_at(initial.min(places.len()));
         let mut topology = cluster(initial, resident(residency)).expect("valid");
-        // Without slots, the planner makes no handoffs, which are slow and do not affect the result.
-        topology.homes.iter_mut().for_each(|home| home.slots.truncate(1));
-        settle(&mut topology);
+        settle_replicas(&mut topology);
 
         for place in later {
             let before = topology.clone();
             join(&mut topology, place);
-            settle(&mut topology);
+            settle_replicas(&mut topology);
             for Home { spec, .. } in &before.homes {
                 let (old_level, old_needed) = resilience(&before, spec);
                 let (level, needed) = resilience(&topology, spec);
-                let is_no_worse = level > old_level || (level == old_level && needed.is_subset(&old_needed));
+                // An unreplicated home cannot keep the control group from being replicated for other homes.
+                let is_no_worse = level > old_level || (level == old_level && (level == 0 || needed.is_subset(&old_needed)));
                 prop_assert!(is_no_worse, "home {} with a node in {place}: {topology:?}", spec.name);
             }
         }
@@ -184,10 +183,49 @@ fn a_cluster_grows_to_twenty_nodes_that_each_lead_a_share_of_the_slots() {
         }
         assert!(topology.active().all(|member| leads(&topology, member.node) == 1), "{topology:?}");
         let counts = topology.slot_counts(&topology.homes[0]);
-        assert!(counts.values().all(|count| (150..=450).contains(count)), "{counts:?}");
+        assert!(counts.values().all(|count| (198..=220).contains(count)), "{counts:?}");
         assert_eq!(topology.homes[0].first_partitions, parents);
         assert_eq!(topology.survival(None).to_string(), "survives any one zone; does not survive the loss of eu");
     }
+}
+
+#[test]
+fn no_more_agents_move_to_a_new_node_than_its_share() {
+    let mut topology = default_cluster(&ZONES);
+    for nodes in 4..=20 {
+        let before = topology.homes[0].slots.clone();
+        join(&mut topology, ZONES[(nodes - 1) % 3]);
+        let (replicas, _) = settle(&mut topology);
+
+        let moved = before.iter().zip(&topology.homes[0].slots).filter(|(old, new)| old != new).count();
+        let counts = topology.slot_counts(&topology.homes[0]);
+        let least = counts.values().min().expect("partitions");
+        let most = counts.values().max().expect("partitions");
+        let share = before.len() / nodes;
+        println!("{nodes} nodes: {moved} slots and {replicas} replicas moved; {least} to {most} slots of {share} each");
+        assert!(moved <= share + 1 && *least >= share * 96 / 100 && *most <= share * 107 / 100);
+    }
+}
+
+#[test]
+fn slots_that_a_partition_had_to_keep_are_not_offered_again() {
+    let mut topology = default_cluster(&ZONES);
+    join(&mut topology, "eu/a");
+    let group = topology.next_group;
+    let wanted: Vec<NodeId> = [4, 2, 3].map(NodeId).into();
+    make(&mut topology, &Change::PartitionAdded { group, home: "eu".to_owned(), wanted: wanted.clone() });
+    make(&mut topology, &Change::Settled { group, nodes: wanted });
+    make(&mut topology, &Change::PartitionOpened { group });
+
+    let Some(Change::HandoffBegun(first)) = topology.next(&all(&topology), NONE) else { panic!("no handoff") };
+    make(&mut topology, &Change::HandoffBegun(first.clone()));
+    make(&mut topology, &Change::HandoffDecided { id: first.id, decision: HandoffDecision::Commit });
+    make(&mut topology, &Change::HandoffEnded { id: first.id, moved: Vec::new() });
+    settle(&mut topology);
+
+    let home = &topology.homes[0];
+    assert!(first.slots.iter().all(|slot| home.partition_of(*slot) == Some(first.from)));
+    assert!(home.slots_of(group).count() >= 992);
 }
 
 #[test]
