@@ -267,6 +267,7 @@ impl Run {
         for entry in outages::judged(plan) {
             start(entry.fault.words(), self.outside.spawn(self.workload.clone().watch_outage(entry.clone())));
         }
+        start("the quorum check".to_owned(), self.outside.spawn(self.workload.clone().watch_quorums(plan.clone())));
         for entry in availability::judged(plan) {
             start(entry.fault.words(), self.outside.spawn(self.workload.clone().watch_availability(entry.clone())));
         }

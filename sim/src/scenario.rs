@@ -33,6 +33,7 @@ mod members;
 mod network;
 mod permanent;
 mod power;
+mod quorum;
 mod retention;
 mod smoke;
 mod split;
@@ -225,6 +226,7 @@ pub fn all() -> &'static [Scenario] {
             network::SCENARIOS,
             gray::SCENARIOS,
             permanent::SCENARIOS,
+            quorum::SCENARIOS,
             power::SCENARIOS,
             crash::SCENARIOS,
             disk::SCENARIOS,

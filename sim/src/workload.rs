@@ -41,6 +41,7 @@ mod keys;
 mod members;
 mod orders;
 pub mod outages;
+mod quorum;
 mod reading;
 mod retention;
 mod sessions;

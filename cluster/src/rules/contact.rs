@@ -135,7 +135,12 @@ impl ControlContact {
         let mut held = self.groups.lock();
         let answers = held.entry(group).or_default();
         answers.catch_up(applied);
-        within(revocation_bound(), answers.caught_up, now)
+        let checked = within(revocation_bound(), answers.caught_up, now);
+        sometimes!(
+            checked.is_ok() && self.silent_for(now).is_some_and(|silence| silence >= revocation_bound()),
+            "a leader decided beyond the default revocation bound"
+        );
+        checked
     }
 }
 

@@ -63,7 +63,10 @@ fn flaw(topology: &Topology, placement: &Placement) -> Option<String> {
         let count = |members: &[&Member]| members.iter().map(|one| place(one)).collect::<BTreeSet<_>>().len();
         count(voters) < count(allowed).min(voters.len())
     };
-    if !survives_zone && could_spread(&voters, &allowed, |one| one.region.as_str()) {
+    // With two regions, spreading the control group's votes would only make every home depend on both.
+    let regions = topology.active().map(|one| &one.region).collect::<BTreeSet<_>>().len();
+    let is_confined = placement.home.is_empty() && regions < 3;
+    if !survives_zone && !is_confined && could_spread(&voters, &allowed, |one| one.region.as_str()) {
         return Some("could be in more regions".to_owned());
     }
     let mut regions = voters.iter().map(|one| &one.region);

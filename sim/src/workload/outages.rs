@@ -1,6 +1,5 @@
 //! Checks that agents keep receiving decisions during the loss of a zone, a region or some nodes.
-//! An agent is checked only if the cluster's topology says that the agent's home (its set of
-//! partitions) survives that loss.
+//! An agent is checked only if all partitions of its home and the control group keep a quorum.
 //!
 //! The guarantee covers only an outage that starts while the cluster is stable and no other fault
 //! is active, so other outages are not checked.
@@ -11,7 +10,7 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use nethical_env::Clock;
-use nethical_protocol::ids::NodeId;
+use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;
 use nethical_protocol::topology::Topology;
 
@@ -98,15 +97,10 @@ impl Workload {
     }
 }
 
-/// Returns `true` if, according to the topology, `home` survives the loss of the `lost` nodes.
-/// Returns `false` if none of them is a member.
-///
-/// `Topology::survival` evaluates the loss of one node at a time, but treats nodes that are
-/// presumed dead as already lost. To evaluate several nodes at once, this function marks them all
-/// as presumed dead and looks up the result for one of them.
+/// Returns `true` if the control group and the partitions of `home` keep a quorum without the `lost`
+/// nodes. Returns `false` if none of these nodes is a member.
 fn survives(topology: &Topology, home: &str, lost: &[NodeId]) -> bool {
-    let mut during = topology.clone();
-    during.members.iter_mut().for_each(|member| member.presumed_dead |= lost.contains(&member.node));
-    let one = topology.active().find(|member| lost.contains(&member.node));
-    one.is_some_and(|one| !during.survival(Some(home)).nodes.contains(&one.node))
+    let mut needed = topology.groups.iter().filter(|one| one.group == GroupId::CONTROL || one.home == home);
+    topology.active().any(|member| lost.contains(&member.node))
+        && needed.all(|one| one.wanted.iter().filter(|node| lost.contains(node)).count() * 2 < one.wanted.len())
 }
