@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
+use reqwest::redirect::Policy;
 use reqwest::{Certificate, Method, StatusCode};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -99,11 +100,12 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client that trusts only the CA in the PEM file `ca`.
+    /// Creates a client that trusts only the CA in the PEM file `ca`. Like the SDK, it uses no proxy and
+    /// does not follow redirects.
     pub fn new(endpoint: String, ca: &Path, token_file: PathBuf) -> anyhow::Result<Self> {
         let pem = std::fs::read(ca).with_context(|| format!("reading {}", ca.display()))?;
         let builder = reqwest::Client::builder().tls_certs_only(Certificate::from_pem_bundle(&pem)?).no_proxy();
-        let http = builder.timeout(TIMEOUT).connect_timeout(CONNECT_TIMEOUT).build()?;
+        let http = builder.redirect(Policy::none()).timeout(TIMEOUT).connect_timeout(CONNECT_TIMEOUT).build()?;
         Ok(Self { http, endpoint, token_file })
     }
 

@@ -41,6 +41,20 @@ const ADVICE: [(&str, &str); 3] = [
 /// Pairs of a partition and the listener address of its leader.
 type Leaders = Vec<(GroupId, String)>;
 
+/// Returns a builder for an HTTP client that calls the nodes of a cluster.
+///
+/// The client trusts only `authorities`, ignores proxy variables such as `HTTPS_PROXY`, and does not
+/// follow HTTP redirects (3xx). The API never returns one, so it could only lead a request away from
+/// the cluster.
+///
+/// # Errors
+/// Returns the reason why the certificates cannot be used.
+#[allow(clippy::disallowed_methods, reason = "this is the constructor of HTTP clients for the cluster")]
+pub fn cluster_client_builder(authorities: &[CertificateDer<'static>]) -> Result<reqwest::ClientBuilder, String> {
+    let tls = config_with_roots(authorities, None)?;
+    Ok(reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy().redirect(reqwest::redirect::Policy::none()))
+}
+
 /// An HTTP transport to one node. Clones share a connection pool.
 #[derive(Debug, Clone)]
 pub struct HttpTransport {
@@ -152,13 +166,10 @@ impl HttpTransport {
     /// listener's certificate must be signed by one of `authorities`. `key` is the caller's API
     /// key.
     pub fn new(base: &str, authorities: &[CertificateDer<'static>], key: Option<&str>) -> Result<Self, ClientError> {
-        let tls = config_with_roots(authorities, None).map_err(ClientError::NotSent)?;
-        let client = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls)
+        let client = cluster_client_builder(authorities)
+            .map_err(ClientError::NotSent)?
             .http1_only()
-            .no_proxy()
             .connect_timeout(CONNECT_WAIT)
-            .redirect(reqwest::redirect::Policy::none())
             .build()
             .map_err(|error| ClientError::NotSent(chain(&error)))?;
         let base = base.trim_end_matches('/');

@@ -1,10 +1,10 @@
 //! The HTTP client of administrative commands. It sends one request, parses the JSON response and
 //! maps errors to exit codes.
 //!
-//! The client never retries, so that the administrator sees every failure. However, it follows
-//! redirects. A node that may not access the requested data returns a `residency-redirect` error
-//! that lists other nodes. Sending the request to one of them is safe, because the first attempt
-//! had no effect. Actions are submitted through the SDK instead of this client.
+//! The client never retries, so that the administrator sees every failure. It does not follow HTTP
+//! redirects (3xx), but it follows `residency-redirect` errors, in which a node that may not access
+//! the requested data lists other nodes. Sending the request to one of them is safe, because the
+//! first attempt had no effect. Actions are submitted through the SDK instead of this client.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::OnceCell;
 
-use nethical_client::tls::config_with_roots;
+use nethical_client::http::cluster_client_builder;
 use nethical_protocol::api::{BodyKind, Operation, RequestParts, Route};
 use nethical_protocol::control::caller::Permission;
 use nethical_protocol::error::{Class, Code, Problem};
@@ -114,12 +114,10 @@ impl Admin {
             return Err(stop(Exit::Usage, format!("{endpoint:?}: expected http://host:port or https://host:port")));
         }
         let authorities = if base.scheme() == "https" { roots()? } else { Vec::new() };
-        let tls = config_with_roots(&authorities, None).map_err(|why| stop(Exit::Usage, why))?;
-        let client = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls)
+        let client = cluster_client_builder(&authorities)
+            .map_err(|why| stop(Exit::Usage, why))?
             .connect_timeout(CONNECT_WAIT)
             .timeout(REQUEST_WAIT)
-            .no_proxy()
             .build()
             .context("creating the HTTP client")?;
         Ok(Self { client, base, token, may_be_logged_in: true, candidates: None })
@@ -614,6 +612,21 @@ mod tests {
         };
         assert_eq!(urls("http://us:9/v1/a%2Fb?x=1"), ["http://a:1/v1/a%2Fb?x=1", "https://b:2/v1/a%2Fb?x=1"]);
         assert_eq!(urls("https://us:9/v1/holds"), ["https://b:2/v1/holds"]);
+    }
+
+    #[tokio::test]
+    async fn an_http_redirect_is_not_followed() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let admin = Admin::new(&listener.local_addr().expect("an address").to_string(), None).expect("an address");
+        tokio::spawn(crate::serve::serve::<(), _>(listener, 1, |_| async {
+            let mut response = crate::serve::respond(StatusCode::TEMPORARY_REDIRECT, "text/plain", "");
+            response.headers_mut().insert("location", "http://127.0.0.1:1/".parse().expect("a value"));
+            response
+        }));
+
+        let answer = admin.anonymous().request(Method::POST, &["v1", "holds"], &[]).answer().await;
+
+        assert_eq!(answer.expect("a response").0, 307);
     }
 
     #[test]

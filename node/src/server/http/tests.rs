@@ -173,13 +173,8 @@ fn parse(bytes: &[u8]) -> Option<Response> {
 
 /// Returns a client that uses HTTP/2 with prior knowledge.
 fn http2_client() -> reqwest::Client {
-    let tls = nethical_client::tls::config_with_roots(&[], None).expect("a configuration");
-    reqwest::Client::builder()
-        .tls_backend_preconfigured(tls)
-        .no_proxy()
-        .http2_prior_knowledge()
-        .build()
-        .expect("a client")
+    let builder = nethical_client::http::cluster_client_builder(&[]).expect("a configuration");
+    builder.http2_prior_knowledge().build().expect("a client")
 }
 
 fn gzip(bytes: &[u8]) -> Vec<u8> {

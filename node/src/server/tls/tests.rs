@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
 
 use nethical_cli::connect::certificates::load_certificates;
+use nethical_client::http::cluster_client_builder;
 use nethical_client::quic::{ClientIdentity, Credential, QuicTransport};
 use nethical_client::tls::config_with_roots;
 use nethical_env::Scope;
@@ -132,8 +133,7 @@ async fn a_tls_listener_sends_hsts_and_refuses_a_plaintext_origin() {
     let ca = Ca::generate().expect("made");
     let scope = Scope::new([7; 32]);
     let (address, _tls, _stop) = server(&ca, &scope).await;
-    let config = config_with_roots(&authorities(&ca), None).expect("sound");
-    let client = reqwest::Client::builder().tls_backend_preconfigured(config).no_proxy().build().expect("a client");
+    let client = cluster_client_builder(&authorities(&ca)).expect("sound").build().expect("a client");
     let host = format!("localhost:{}", address.port());
     let request = || client.get(format!("https://{host}/v1/limits")).bearer_auth("sesame");
     for (scheme, status) in [("https", 200), ("http", 403)] {
@@ -150,8 +150,7 @@ async fn discovery_names_the_scheme_of_its_listener() {
     let ca = Ca::generate().expect("made");
     let scope = Scope::new([7; 32]);
     let (address, _tls, _stop) = server(&ca, &scope).await;
-    let config = config_with_roots(&authorities(&ca), None).expect("sound");
-    let client = reqwest::Client::builder().tls_backend_preconfigured(config).no_proxy().build().expect("a client");
+    let client = cluster_client_builder(&authorities(&ca)).expect("sound").build().expect("a client");
     let base = format!("https://localhost:{}", address.port());
     let answer = client.get(format!("{base}/.well-known/authzen-configuration")).send().await.expect("an answer");
     assert!(answer.text().await.expect("a body").contains(&base));
