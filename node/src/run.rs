@@ -23,7 +23,9 @@ use nethical_cluster::runtime::topology;
 use nethical_cluster::start::handles::NodeHandles;
 use nethical_env::clock::RealClock;
 use nethical_env::{Clock, Env, KeyringFile, Scope};
+use nethical_os::courier::RealNotificationSender;
 use nethical_os::disk::RealDisk;
+use nethical_os::external::Proxies;
 use nethical_os::http::RealHttpClient;
 use nethical_os::presence::PresenceTable;
 use nethical_os::quic::{NetworkStack, QuicOptions, QuicPeerTransport, find_duplicate};
@@ -347,10 +349,8 @@ fn env(
     let directory = Arc::new(PresenceTable::new(config.node, clock.clone()));
     let disk = Arc::new(disk);
     let kv = Arc::new(kv);
-    let http = Arc::new(RealHttpClient::new().context(
-        "creating the HTTP client for witnesses (external verifiers of \
-        the audit log)",
-    )?);
+    let proxies = Proxies::from_env();
+    let http = Arc::new(RealHttpClient::new(proxies.clone()));
     let blocking_pool = Arc::new(nethical_os::disk::RealBlockingPool::default());
     let evaluation_pool = Arc::new(nethical_os::disk::RealBlockingPool::new(worker_threads() + 1));
     let low_priority_pool = Arc::new(nethical_os::disk::RealBlockingPool::with_low_priority(worker_threads()));
@@ -358,8 +358,7 @@ fn env(
     let backup = config.backup_location().map(|location| backup::open_stores(&location, &clock)).transpose()?;
     let scope = scope.clone();
     let seen = transport.clone();
-    let courier =
-        Arc::new(nethical_os::courier::RealNotificationSender::new(clock.clone(), config.private_networks.clone()));
+    let courier = Arc::new(RealNotificationSender::new(clock.clone(), config.private_networks.clone(), proxies));
     Ok((
         Env {
             clock,

@@ -3,9 +3,13 @@
 //! To prevent server-side request forgery (SSRF), a hostname is resolved first, its IP addresses
 //! are checked, and the connection is made to a checked address. Redirects are not followed, and
 //! the receiver's response text is never passed to the caller.
+//!
+//! A proxy resolves the hostname itself. The addresses that this host finds are still checked, but
+//! the proxy may find others, so it must refuse private addresses too.
 
+use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -15,6 +19,7 @@ use lettre::transport::smtp::authentication::Credentials;
 use lettre::transport::smtp::client::{Tls, TlsParameters};
 use lettre::{AsyncSmtpTransport, AsyncTransport, Message, Tokio1Executor};
 use percent_encoding::percent_decode_str;
+use reqwest::Method;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use url::{Host, Url};
 
@@ -22,11 +27,14 @@ use nethical_env::courier::{DeliveryError, NotificationSender, OutboundMessage, 
 use nethical_env::{Clock, timeout};
 use nethical_protocol::network::Network;
 
-use crate::http::{native_root_certificates, tls};
+use crate::external::{ExternalClient, Options, Proxies, RequestError, root_cause};
 
 /// Time limit for one delivery.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Time limit for resolving a hostname when a destination is validated.
+/// Time limit for connecting. Even after [`CHECK_TIMEOUT`], it expires before [`TIMEOUT`], so that the
+/// error can name a proxy that does not respond.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(7);
+/// Time limit for resolving a hostname only to check its addresses.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum size of a response body that is drained so that its connection can be reused, in bytes.
 const DRAINED_BYTES_MAX: u64 = 4_096;
@@ -38,10 +46,22 @@ const INNER: &str = "0.0.0.0/8, 10.0.0.0/8, 100.64.0.0/10, 127.0.0.0/8, 169.254.
     192.168.0.0/16, 198.18.0.0/15, 224.0.0.0/3, ::/96, 64:ff9b::/32, 2001::/32, 2002::/16, fc00::/7, fe80::/9, \
     ff00::/8, 168.63.129.16/32";
 
+/// A function that returns the IP addresses of a hostname.
+type Lookup = fn(String) -> BoxFuture<'static, io::Result<Vec<IpAddr>>>;
+
+fn system_lookup(name: String) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> {
+    async move {
+        let found = tokio::net::lookup_host((name, 0_u16)).await;
+        found.map(|addresses| addresses.map(|address| address.ip()).collect::<Vec<_>>())
+    }
+    .boxed()
+}
+
 /// Determines the IP addresses to which notifications may be sent.
 struct AddressPolicy {
     inner: Vec<Network>,
     permitted: Vec<Network>,
+    lookup: Lookup,
 }
 
 impl AddressPolicy {
@@ -64,8 +84,8 @@ impl AddressPolicy {
         let addresses: Vec<IpAddr> = match host {
             Host::Ipv4(address) => vec![address.into()],
             Host::Ipv6(address) => vec![address.into()],
-            Host::Domain(name) => match tokio::net::lookup_host((name, 0)).await {
-                Ok(found) => found.map(|address| address.ip()).collect(),
+            Host::Domain(name) => match (self.lookup)(name.to_owned()).await {
+                Ok(found) => found,
                 Err(_) => return Ok(Err(format!("cannot resolve hostname {name}"))),
             },
         };
@@ -91,41 +111,47 @@ impl Resolve for Resolver {
 pub struct RealNotificationSender {
     clock: Arc<dyn Clock>,
     policy: Arc<AddressPolicy>,
-    /// The HTTP client. It is created on first use, because loading the host's root certificates is
-    /// slow.
-    client: Arc<OnceLock<Result<reqwest::Client, String>>>,
+    client: ExternalClient,
 }
 
 impl RealNotificationSender {
     /// Creates a sender that may connect to public addresses and to addresses in the `permitted`
-    /// networks.
-    pub fn new(clock: Arc<dyn Clock>, permitted: Vec<Network>) -> Self {
-        let inner = Network::parse_list(INNER).expect("the list is a constant");
-        Self { clock, policy: Arc::new(AddressPolicy { inner, permitted }), client: Arc::default() }
+    /// networks. The `proxies` apply to HTTP, but not to email.
+    pub fn new(clock: Arc<dyn Clock>, permitted: Vec<Network>, proxies: Proxies) -> Self {
+        Self::with_lookup(clock, permitted, proxies, system_lookup)
     }
 
-    fn client(&self) -> Result<reqwest::Client, String> {
-        let build = || {
-            let builder = reqwest::Client::builder().tls_backend_preconfigured(tls(native_root_certificates()));
-            let builder = builder.dns_resolver(Arc::new(Resolver(self.policy.clone()))).user_agent("nethical");
-            builder.redirect(reqwest::redirect::Policy::none()).no_proxy().build().map_err(|error| error.to_string())
-        };
-        self.client.get_or_init(build).clone()
+    fn with_lookup(clock: Arc<dyn Clock>, permitted: Vec<Network>, proxies: Proxies, lookup: Lookup) -> Self {
+        let inner = Network::parse_list(INNER).expect("the list is a constant");
+        let policy = Arc::new(AddressPolicy { inner, permitted, lookup });
+        let resolver: Arc<dyn Resolve> = Arc::new(Resolver(policy.clone()));
+        let options =
+            Options { connect_timeout: Some(CONNECT_TIMEOUT), resolver: Some(resolver), ..Options::default() };
+        Self { clock, policy, client: ExternalClient::new(proxies, options) }
+    }
+
+    /// Fails if the URL's host has an address that is not allowed. A hostname that cannot be resolved
+    /// in time is accepted.
+    async fn check_host(&self, url: &Url) -> Result<(), String> {
+        let Some(host) = url.host() else { return Ok(()) };
+        timeout(&*self.clock, CHECK_TIMEOUT, self.policy.resolve(host)).await.transpose().map(drop)
     }
 
     async fn post(&self, url: Url, headers: Vec<(&'static str, String)>, body: String) -> Result<(), DeliveryError> {
-        // reqwest bypasses its resolver for IP address literals, so they must be checked here.
-        if let Some(host @ (Host::Ipv4(_) | Host::Ipv6(_))) = url.host() {
-            self.policy.resolve(host).await.flatten().map_err(DeliveryError::transient)?;
+        let transient = |error: RequestError| DeliveryError::transient(error.to_string());
+        let proxy = self.client.proxy_for(&url).map_err(transient)?;
+        // The client's resolver checks only the hostnames of direct connections.
+        if proxy.is_some() || url.domain().is_none() {
+            self.check_host(&url).await.map_err(DeliveryError::transient)?;
         }
-        let request =
-            self.client().map_err(DeliveryError::transient)?.post(url).header("content-type", "application/json");
-        let request = headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
-        let answer = request
-            .body(body)
-            .send()
-            .await
-            .map_err(|error| DeliveryError::transient(first_cause(&error.without_url())))?;
+
+        let sent = self.client.send(Method::POST, url.as_str(), move |mut request| {
+            for (name, value) in headers {
+                request = request.header(name, value);
+            }
+            request.header("content-type", "application/json").header("user-agent", "nethical").body(body)
+        });
+        let answer = sent.await.map_err(transient)?;
         let status = answer.status().as_u16();
         let pause = answer.headers().get("retry-after").cloned();
         if answer.content_length().is_some_and(|bytes| bytes <= DRAINED_BYTES_MAX) {
@@ -139,8 +165,10 @@ impl RealNotificationSender {
             _ => RetryHint::Transient,
         };
         let redirect = if (300..400).contains(&status) { ", and redirects are not followed" } else { "" };
+        // Without TLS, the response may come from the proxy itself.
+        let or_proxy = proxy.filter(|_| url.scheme() == "http").map(|proxy| format!(" or {proxy}")).unwrap_or_default();
         Err(DeliveryError {
-            why: format!("the notification's destination responded with status {status}{redirect}"),
+            why: format!("the notification's destination{or_proxy} responded with status {status}{redirect}"),
             outlook,
         })
     }
@@ -170,7 +198,7 @@ impl RealNotificationSender {
             why: match error.status() {
                 Some(code) => smtp_failure(u16::from(code)),
                 None if error.is_response() => "the mail server sent an invalid SMTP response".to_owned(),
-                None => first_cause(&error),
+                None => root_cause(&error),
             },
             outlook: if error.status().is_some_and(|code| u16::from(code) >= 550) {
                 RetryHint::Rejected
@@ -179,10 +207,6 @@ impl RealNotificationSender {
             },
         })
     }
-}
-
-fn first_cause(error: &(dyn std::error::Error + 'static)) -> String {
-    std::iter::successors(Some(error), |error| error.source()).last().map(ToString::to_string).unwrap_or_default()
 }
 
 /// Parses and validates the destination URL. If the message is an email, also builds the email.
@@ -209,8 +233,7 @@ impl NotificationSender for RealNotificationSender {
         let prepared = prepare(url, &parcel);
         async move {
             let (url, _) = prepared?;
-            let Some(host) = url.host() else { return Ok(()) };
-            timeout(&*courier.clock, CHECK_TIMEOUT, courier.policy.resolve(host)).await.transpose().map(drop)
+            courier.check_host(&url).await
         }
         .boxed()
     }
@@ -245,12 +268,24 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
+    use crate::external::fake_server::{FakeServer, environment};
 
     fn courier(permitted: &str) -> RealNotificationSender {
         RealNotificationSender::new(
             Arc::new(nethical_env::RealClock::new()),
             Network::parse_list(permitted).expect("networks"),
+            Proxies::default(),
         )
+    }
+
+    /// Returns a sender with these environment variables, on a host that can resolve only `intranet.example`.
+    fn courier_in(variables: &str) -> RealNotificationSender {
+        fn lookup(name: String) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> {
+            let addresses = (name == "intranet.example").then(|| vec![IpAddr::from([10, 0, 0, 7])]);
+            std::future::ready(addresses.ok_or_else(|| io::Error::other("no DNS"))).boxed()
+        }
+        let clock = Arc::new(nethical_env::RealClock::new());
+        RealNotificationSender::with_lookup(clock, Vec::new(), Proxies::new(&environment(variables)), lookup)
     }
 
     #[test]
@@ -281,6 +316,36 @@ mod tests {
         }
         assert_eq!(courier("").check("http://168.63.129.17/", post()).await, Ok(()));
         assert_eq!(courier("127.0.0.1").check("http://127.0.0.1:9/", post()).await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn a_proxy_on_a_private_address_delivers_to_a_name_that_the_node_cannot_resolve() {
+        let proxy = FakeServer::bind().await;
+        let courier = courier_in(&format!("HTTP_PROXY={}", proxy.address));
+
+        let (sent, requests) = proxy.serve(&["200 OK"], courier.send("http://ops.example/hook", post())).await;
+        assert_eq!(sent, Ok(()));
+        assert!(requests[0].starts_with("POST http://ops.example/hook "), "{requests:?}");
+
+        let (sent, _) = proxy.serve(&["403 Forbidden"], courier.send("http://ops.example/hook", post())).await;
+        let why = sent.expect_err("a refusal").why;
+        assert!(why.contains(&proxy.address) && why.contains("403"), "{why}");
+    }
+
+    #[tokio::test]
+    async fn private_addresses_are_refused_with_and_without_a_proxy() {
+        let proxy = FakeServer::bind().await;
+        for exceptions in ["", "*"] {
+            let courier = courier_in(&format!("ALL_PROXY={} NO_PROXY={exceptions}", proxy.address));
+            for host in ["10.0.0.7", "[fd00::7]", "127.0.0.1", "169.254.169.254", "intranet.example"] {
+                let delivery = courier.send(&format!("http://{host}/"), post());
+
+                let (sent, requests) = proxy.serve(&["200 OK"], delivery).await;
+
+                let why = sent.expect_err("a refusal").why;
+                assert!(why.contains("private address") && requests.is_empty(), "{host}: {why}");
+            }
+        }
     }
 
     #[tokio::test]

@@ -3,6 +3,7 @@
 
 pub mod courier;
 pub mod disk;
+pub mod external;
 pub mod http;
 pub mod objects;
 pub mod presence;

@@ -84,7 +84,8 @@ impl RealObjectStorage {
     /// is unreachable.
     ///
     /// Credentials, endpoints and other settings are read from `environment`, using the same
-    /// variable names as the providers' own tools (`AWS_…`, `GOOGLE_…` and `AZURE_…`).
+    /// variable names as the providers' own tools (`AWS_…`, `GOOGLE_…` and `AZURE_…`). So are the
+    /// proxy variables.
     ///
     /// # Errors
     /// If the location cannot be used, returns a message that explains how to fix it.

@@ -15,7 +15,7 @@ use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 
 use super::place::{Kind, StoreLocation};
 use super::transport::Transport;
-use crate::http;
+use crate::external::Proxies;
 
 /// Maximum number of retries of a failed request. It is small because callers retry later.
 const RETRIES_MAX: usize = 2;
@@ -55,7 +55,7 @@ fn directory(path: &Directory) -> Result<Box<dyn ObjectStore>, String> {
 
 /// Opens a bucket using the builder for its provider.
 fn bucket(kind: Kind, name: &str, environment: &[(String, String)]) -> object_store::Result<Box<dyn ObjectStore>> {
-    let transport = Transport { tls: http::tls(http::native_root_certificates()) };
+    let transport = Transport::new(Proxies::new(environment));
     match kind {
         Kind::S3 => {
             let settings = settings::<AmazonS3ConfigKey>(environment, "AWS_");

@@ -10,6 +10,7 @@ use tempfile::TempDir;
 use nethical_env::clock::RealClock;
 
 use super::*;
+use crate::external::fake_server::{self, FakeServer};
 
 fn directory() -> (TempDir, RealObjectStorage) {
     let directory = tempfile::tempdir().unwrap();
@@ -154,6 +155,24 @@ async fn an_unreachable_store_fails_quickly_with_a_reason() {
         panic!("expected an unavailable store")
     };
     assert!(why.contains("http"), "plain HTTP must be enabled explicitly: {why}");
+}
+
+#[tokio::test]
+async fn a_bucket_is_reached_through_the_proxy() {
+    let proxy = FakeServer::bind().await;
+    let environment = fake_server::environment(&format!(
+        "AWS_ENDPOINT=http://store.invalid AWS_ALLOW_HTTP=true AWS_ACCESS_KEY_ID=a AWS_SECRET_ACCESS_KEY=b \
+         HTTP_PROXY={}",
+        proxy.address
+    ));
+    let place = StoreLocation::parse("s3://bucket/prefix").unwrap();
+    let store = RealObjectStorage::open(&place, &environment, Arc::new(RealClock::new())).unwrap();
+
+    let (result, requests) = proxy.serve(&["200 OK\r\netag: \"1\""], store.put("a", bytes("xyz"))).await;
+
+    assert_eq!(result, Ok(()));
+    assert!(requests[0].starts_with("PUT http://store.invalid/bucket/prefix/a "), "{requests:?}");
+    assert!(requests[0].contains("content-length: 3\r\n"), "{requests:?}");
 }
 
 #[tokio::test]
