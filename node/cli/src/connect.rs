@@ -12,6 +12,5 @@ pub mod outages;
 pub mod person;
 pub mod profile;
 pub mod provider;
-pub mod proxy;
 pub mod sender;
 pub mod session;

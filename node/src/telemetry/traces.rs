@@ -30,10 +30,8 @@ use tracing::{Level, Span, debug_span};
 use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::{Layer, Registry};
 
-use nethical_cli::connect::certificates::of_machine;
-use nethical_cli::connect::proxy::client_builder_for;
-use nethical_client::tls::config_with_roots;
 use nethical_cluster::runtime::spans::{self, TARGET};
+use nethical_os::external::{ExternalClient, Options, Proxies};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::decision::ItemAnswer;
 
@@ -93,7 +91,7 @@ impl Traces {
     /// to send.
     pub fn to(url: &str, node: u64) -> anyhow::Result<Self> {
         let exporter =
-            SpanExporter::builder().with_http().with_http_client(Sender::new(url)?).with_endpoint(url).build()?;
+            SpanExporter::builder().with_http().with_http_client(Sender::new()?).with_endpoint(url).build()?;
         let instance = KeyValue::new("service.instance.id", node.to_string());
         // The builder reads OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES.
         let configured = Resource::builder().build().get(&"service.name".into());
@@ -174,23 +172,25 @@ fn action_span(request: &Span, action: &Action) -> Span {
 /// Sends requests to the collector, from the exporter's thread.
 #[derive(Debug)]
 struct Sender {
-    client: reqwest::Client,
+    client: ExternalClient,
     runtime: Runtime,
     /// Whether the last request failed. Only transitions between success and failure are logged.
     fails: AtomicBool,
 }
 
 impl Sender {
-    fn new(url: &str) -> anyhow::Result<Self> {
-        let tls = config_with_roots(&of_machine(), None).map_err(anyhow::Error::msg)?;
-        let client = client_builder_for(url).tls_backend_preconfigured(tls).timeout(TIMEOUT).build()?;
+    fn new() -> anyhow::Result<Self> {
+        let client = ExternalClient::new(Proxies::from_env(), Options { timeout: Some(TIMEOUT), ..Options::default() });
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         Ok(Self { client, runtime, fails: AtomicBool::new(false) })
     }
 
     async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
-        let answer = self.client.execute(request.try_into()?).await?.error_for_status()?;
+        let answer = self.client.execute(reqwest::Request::try_from(request)?).await?;
         let status = answer.status();
+        if !status.is_success() {
+            return Err(format!("the collector responded with status {status}").into());
+        }
         Ok(Response::builder().status(status).body(answer.bytes().await?)?)
     }
 }

@@ -13,13 +13,10 @@ use oauth2::{
     ExtraTokenFields, HttpRequest, HttpResponse, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, RefreshToken,
     RequestTokenError, Scope, StandardRevocableToken, StandardTokenResponse, TokenUrl,
 };
+use reqwest::Method;
 use serde::{Deserialize, Serialize};
 
-use nethical_client::tls::config_with_roots;
-
-use crate::connect::certificates::of_machine;
-use crate::connect::proxy::client_builder_for;
-use crate::output::{Exit, stop};
+use nethical_os::external::{ExternalClient, Options, Proxies, RequestError};
 
 /// The timeout for requests to an identity provider.
 const WAIT: Duration = Duration::from_secs(15);
@@ -109,18 +106,16 @@ pub struct Provider {
     /// The provider's discovery metadata.
     pub about: About,
     client_id: String,
-    http: reqwest::Client,
+    http: ExternalClient,
 }
 
 impl Provider {
     /// Fetches and validates the discovery document of the issuer at `url`.
     pub async fn discover(url: &str, client_id: &str) -> anyhow::Result<Self> {
-        let tls = config_with_roots(&of_machine(), None).map_err(|why| stop(Exit::Usage, why))?;
-        let http = client_builder_for(url).tls_backend_preconfigured(tls).timeout(WAIT);
-        // Do not follow redirects, because they could send requests to an untrusted host.
-        let http = http.redirect(reqwest::redirect::Policy::none()).build().context("creating the HTTP client")?;
+        let http = ExternalClient::new(Proxies::from_env(), Options { timeout: Some(WAIT), ..Options::default() });
         let place = format!("{}/.well-known/openid-configuration", url.trim_end_matches('/'));
-        let answer = http.get(&place).send().await.with_context(|| format!("cannot fetch {place}"))?;
+        let answer = http.send(Method::GET, &place, |request| request).await;
+        let answer = answer.with_context(|| format!("cannot fetch {place}"))?;
         ensure!(answer.status().is_success(), "{place} returned HTTP status {}", answer.status().as_u16());
         let about: About = answer.json().await.with_context(|| format!("{place} is not an OIDC discovery document"))?;
         ensure!(about.issuer == url, "{place} reports the issuer {:?}, expected {url:?}", about.issuer);
@@ -136,8 +131,8 @@ impl Provider {
     }
 
     /// Sends an HTTP request on behalf of the `oauth2` crate.
-    pub async fn send(self, request: HttpRequest) -> reqwest::Result<HttpResponse> {
-        let answer = self.http.execute(request.try_into()?).await?;
+    pub async fn send(self, request: HttpRequest) -> Result<HttpResponse, RequestError> {
+        let answer = self.http.execute(reqwest::Request::try_from(request)?).await?;
         let status = answer.status();
         let headers = answer.headers().clone();
         let mut response = HttpResponse::new(answer.bytes().await?.to_vec());
@@ -198,15 +193,17 @@ impl Provider {
         let fields = [("token", refresh), ("token_type_hint", "refresh_token"), ("client_id", self.client_id.as_str())];
         let body = form.query_pairs_mut().clear().extend_pairs(fields).finish().query().unwrap_or_default().to_owned();
         form.set_query(None);
-        let request = self.http.post(form).header("content-type", "application/x-www-form-urlencoded").body(body);
-        let status = request.send().await?.status();
+        let sent = self.http.send(Method::POST, form.as_str(), |request| {
+            request.header("content-type", "application/x-www-form-urlencoded").body(body)
+        });
+        let status = sent.await.with_context(|| format!("cannot reach {place}"))?.status();
         ensure!(status.is_success(), "{place} returned HTTP status {}", status.as_u16());
         Ok(true)
     }
 }
 
 /// Converts a failed token request to a user-facing error.
-pub fn failure<T: ErrorResponse + 'static>(error: RequestTokenError<reqwest::Error, T>) -> anyhow::Error {
+pub fn failure<T: ErrorResponse + 'static>(error: RequestTokenError<RequestError, T>) -> anyhow::Error {
     match error {
         RequestTokenError::ServerResponse(refusal) => anyhow!("the identity provider refused the request: {refusal}"),
         RequestTokenError::Request(error) => anyhow!("cannot reach the identity provider: {error}"),
