@@ -180,7 +180,9 @@ async fn guard(mut args: GuardArgs) -> anyhow::Result<u8> {
     args.complete(profile.as_ref())?;
     let authorizer = Arc::new(Authorizer::new(&args)?);
     if let Some(upstream) = args.upstream {
-        return http::serve(authorizer, args.listen, upstream).await;
+        let listen = args.listen;
+        let listener = tokio::net::TcpListener::bind(listen).await.with_context(|| format!("listening on {listen}"))?;
+        return http::serve(authorizer, listener, upstream).await;
     }
     let exchange = Exchange::new(&authorizer);
     let mut server = start(&args.command, profile.and_then(|profile| profile.token_variable))?;

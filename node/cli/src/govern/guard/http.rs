@@ -3,7 +3,7 @@
 //! with one message each.
 
 use std::convert::Infallible;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,19 +12,20 @@ use bytes::Bytes;
 use futures::Stream;
 use http_body_util::{BodyExt, Full, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
-use hyper::header::{ACCEPT, CONTENT_ENCODING, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN};
-use hyper::{Request, StatusCode};
+use hyper::header::{
+    ACCEPT, CONTENT_ENCODING, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION, ORIGIN,
+};
+use hyper::{Method, Request, StatusCode};
 use itertools::Itertools;
 use reqwest::Url;
 use tokio::net::TcpListener;
 
-use nethical_client::tls::config_with_roots;
+use nethical_os::external::{ExternalClient, Options, Proxies};
 
 use super::MESSAGE_BYTES_MAX;
 use super::authorizer::{Authorizer, McpCaller};
 use super::exchange::{Exchange, Step};
 use super::message::Message;
-use crate::connect::certificates::of_machine;
 use crate::output::remark;
 use crate::serve::{self, Response, respond};
 
@@ -34,27 +35,35 @@ const CONNECTIONS_MAX: usize = 256;
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Headers that are not forwarded, because they apply to a single connection or become invalid when
 /// the guard rewrites a message.
-const OWN_HEADERS: [&str; 6] =
-    ["accept-encoding", "connection", "content-length", "host", "keep-alive", "transfer-encoding"];
+const OWN_HEADERS: [&str; 7] = [
+    "accept-encoding",
+    "connection",
+    "content-length",
+    "host",
+    "keep-alive",
+    "proxy-authorization",
+    "transfer-encoding",
+];
 const SESSION_HEADER: &str = "mcp-session-id";
 /// A client refuses to log in through the guard, because the server's metadata names another address.
 const OAUTH_UNSUPPORTED: &str = "nethical guard: the MCP server requires an OAuth login, which does not work through \
     the guard. Configure the client to send a token in the Authorization header, or use a gateway that handles OAuth \
     and calls Nethical's Envoy endpoint (docs/how-to/connect/envoy.md).";
+const REDIRECT_REFUSED: &str = "nethical guard: the MCP server responded with a redirect that the guard does not \
+    follow. If the server has moved, set --upstream to its new URL.";
 
 struct Proxy {
     authorizer: Arc<Authorizer>,
-    client: reqwest::Client,
+    client: ExternalClient,
     upstream: Url,
 }
 
 /// Runs the proxy until the process exits.
-pub async fn serve(authorizer: Arc<Authorizer>, listen: SocketAddr, upstream: Url) -> anyhow::Result<u8> {
-    let listener = TcpListener::bind(listen).await.with_context(|| format!("listening on {listen}"))?;
+pub async fn serve(authorizer: Arc<Authorizer>, listener: TcpListener, upstream: Url) -> anyhow::Result<u8> {
     remark(&format!("guarding {upstream} on http://{}{}", listener.local_addr()?, upstream.path()));
-    let tls = config_with_roots(&of_machine(), None).map_err(anyhow::Error::msg)?;
-    let client =
-        reqwest::Client::builder().tls_backend_preconfigured(tls).connect_timeout(TIMEOUT).no_proxy().build()?;
+    // Many servers redirect `/mcp` to `/mcp/`.
+    let options = Options { connect_timeout: Some(TIMEOUT), follows_same_origin_redirects: true, ..Options::default() };
+    let client = ExternalClient::new(Proxies::from_env(), options);
     let proxy = Arc::new(Proxy { authorizer, client, upstream });
     serve::serve(listener, CONNECTIONS_MAX, move |request| answer(proxy.clone(), request)).await
 }
@@ -87,8 +96,15 @@ async fn forward(proxy: &Proxy, request: Request<Incoming>) -> anyhow::Result<Re
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         headers.remove(CONTENT_ENCODING);
     }
-    let request = proxy.client.request(parts.method, proxy.upstream.clone()).headers(headers.clone());
-    let answer = request.body(body).send().await.context("the MCP server did not respond")?;
+    let sent =
+        proxy.client.send(parts.method, proxy.upstream.as_str(), |request| request.headers(headers.clone()).body(body));
+    let answer = sent.await.context("the MCP server did not respond")?;
+    if answer.status().is_redirection() && answer.headers().contains_key(LOCATION) {
+        // The client would follow a relayed redirect, and bypass the guard. The location is unchecked text
+        // from the server, so only the log shows it.
+        remark(&format!("{REDIRECT_REFUSED} Location: {}", values(answer.headers(), &["location"])));
+        anyhow::bail!(REDIRECT_REFUSED);
+    }
     if exchange.caller.credential.is_empty() && requires_oauth(answer.status(), answer.headers()) {
         // With the status 401, the client would start the login instead of showing this message.
         remark(OAUTH_UNSUPPORTED);
@@ -140,7 +156,7 @@ async fn relay(answer: reqwest::Response, exchange: Exchange, sender: Sender) ->
 
 /// Sends messages to the server on behalf of one client.
 struct Sender {
-    client: reqwest::Client,
+    client: ExternalClient,
     upstream: Url,
     /// The client's request headers, including its session id and credential.
     headers: HeaderMap,
@@ -156,8 +172,10 @@ async fn filter_message(exchange: &Exchange, sender: &Sender, message: &str) -> 
     let mut headers = sender.headers.clone();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(ACCEPT, HeaderValue::from_static("application/json, text/event-stream"));
-    let request = sender.client.post(sender.upstream.clone()).headers(headers).timeout(TIMEOUT);
-    if let Err(error) = request.body(denial).send().await {
+    let sent = sender
+        .client
+        .send(Method::POST, sender.upstream.as_str(), |request| request.headers(headers).timeout(TIMEOUT).body(denial));
+    if let Err(error) = sent.await {
         remark(&format!(
             "nethical guard: denied a request from the MCP server, but could not send the denial: \
             {error}"

@@ -147,6 +147,41 @@ fn the_admin_token_is_rejected() {
     assert!(message.contains("nethical key create") && !message.contains(&admin_token), "{message}");
 }
 
+/// Starts an HTTP server that redirects the path `/mcp` to `location`, and accepts requests for other paths.
+/// Returns its origin.
+async fn redirecting_server(location: String) -> String {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let origin = format!("http://{}", listener.local_addr().expect("an address"));
+    tokio::spawn(crate::serve::serve::<(), _>(listener, 4, move |request| {
+        let mut response = crate::serve::respond(hyper::StatusCode::ACCEPTED, "text/plain", "");
+        if request.uri().path() == "/mcp" {
+            *response.status_mut() = hyper::StatusCode::TEMPORARY_REDIRECT;
+            response.headers_mut().insert("location", location.parse().expect("a value"));
+        }
+        std::future::ready(response)
+    }));
+    origin
+}
+
+#[tokio::test]
+async fn a_redirect_to_another_origin_is_neither_followed_nor_relayed() {
+    let other = redirecting_server(String::new()).await;
+    for (location, expected) in [("/mcp/".to_owned(), 202), (format!("{other}/mcp/"), 502)] {
+        let upstream = format!("{}/mcp", redirecting_server(location).await).parse().expect("a URL");
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("an address").to_string();
+        let (authorizer, _cluster) = guard();
+        tokio::spawn(super::http::serve(authorizer, listener, upstream));
+        let client = crate::connect::http::Admin::new(&address, None).expect("an address").anonymous();
+        let message = json!({ "jsonrpc": "2.0", "method": "notifications/initialized" });
+
+        let answer = client.request(hyper::Method::POST, &["mcp"], &[]).body(&message).answer().await;
+
+        let (status, body) = answer.expect("a response");
+        assert_eq!(status, expected, "{body}");
+    }
+}
+
 /// Passes a server message through the guard, and returns the line that the client receives.
 async fn shown(exchange: &Exchange, line: &str) -> String {
     match exchange.answer(line).await {
