@@ -179,6 +179,20 @@ pub enum TransportError {
     },
 }
 
+/// The reason why a [greeting](Transport::greet) received no response.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum GreetingError {
+    /// The node at the address is not part of this node's cluster.
+    #[error("the node at this address belongs to another cluster")]
+    Foreign,
+    /// The name could not be resolved, or the exchange failed for the given reason.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// The authenticated id of the node that received a greeting, and its response.
+pub type Greeted = Result<(NodeId, Bytes), GreetingError>;
+
 /// The RPC transport between the nodes of a cluster.
 pub trait Transport: Send + Sync {
     /// Sends `body` to another node and returns the response.
@@ -194,6 +208,14 @@ pub trait Transport: Send + Sync {
         body: Bytes,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>>;
+
+    /// Sends `body` to the nodes at `address` (`host:port`), whose ids need not be known. The address
+    /// is resolved again for each greeting. Returns one result for each of its IP addresses, or a
+    /// single error if it has none, within a few seconds.
+    ///
+    /// Both nodes are authenticated, but neither has to be in the other's table of members or be
+    /// bound to the same cluster id. The receiver passes `body` to [`Service::handle_greeting`].
+    fn greet(&self, address: &str, body: Bytes) -> BoxFuture<'static, Vec<Greeted>>;
 
     /// Starts passing incoming calls to `service`. It must be called only once, before the node
     /// starts its Raft groups.
@@ -228,6 +250,12 @@ pub trait Service: Send + Sync {
     /// call and returns an empty response.
     fn handle_unbound(&self, _from: NodeId, _lane: Lane, _kind: u16, _body: Bytes) -> BoxFuture<'static, Bytes> {
         Box::pin(std::future::ready(Bytes::new()))
+    }
+
+    /// Returns the response to a [greeting](Transport::greet). `from` is authenticated, but may not be
+    /// a member of the cluster. The default implementation returns an empty response.
+    fn handle_greeting(&self, _from: NodeId, _body: &[u8]) -> Bytes {
+        Bytes::new()
     }
 }
 

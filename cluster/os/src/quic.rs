@@ -15,7 +15,8 @@
 //! The *gate* drops calls that arrive on a connection that a newer one has replaced.
 //!
 //! A peer's address is a `host:port` name that is resolved before each connection attempt. Only the
-//! cluster members passed to [`Transport::set_members`] may call a node.
+//! cluster members passed to [`Transport::set_members`] may call a node. Any node with a valid
+//! certificate may [greet](Transport::greet) it.
 //!
 //! Each node opens two connections to each peer: one for [`Lane::Pulse`], which carries Raft votes
 //! and heartbeats, and one for all other lanes. A node sends calls only on the connections that it
@@ -46,7 +47,7 @@ use parking_lot::RwLock;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::sync::watch;
 
-use nethical_env::{Clock, Lane, Scope, Service, Transport, TransportError};
+use nethical_env::{Clock, Greeted, Lane, Scope, Service, Transport, TransportError};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::FRAME_BYTES_MAX;
 
@@ -58,6 +59,7 @@ mod dial;
 mod duplicate;
 mod framing;
 mod gates;
+mod greeting;
 mod hello;
 mod join;
 mod lane;
@@ -140,6 +142,14 @@ impl QuicPeerTransport {
         let QuicOptions { node, keyring_id, stack, peers, certificate_chain, key, ca, queue } = options;
         check_name(node, &certificate_chain)?;
         let secret = transport::reset_secret(&key);
+        let greeting_client = tls::greeting_config(
+            &clock,
+            stack.provider.clone(),
+            certificate_chain.clone(),
+            key.clone_key(),
+            ca.clone(),
+        )?;
+        let greeting_client = transport::configured(&scope, greeting_client);
         let (server, client, certificates) = tls::configs(&clock, stack.provider, certificate_chain, key, ca)?;
         let (endpoint, client) =
             transport::endpoint(&scope, stack.socket, &secret, server, client).map_err(QuicError::Socket)?;
@@ -151,6 +161,7 @@ impl QuicPeerTransport {
             clock,
             endpoint,
             client,
+            greeting_client,
             resolve: stack.resolve,
             members: Default::default(),
             pinned_keys: RwLock::default(),
@@ -290,6 +301,10 @@ impl Transport for QuicPeerTransport {
             Ok(waiting) => waiting.answer(to, self.local.clock.sleep(deadline)).boxed(),
             Err(why) => refuse(to, why),
         }
+    }
+
+    fn greet(&self, address: &str, body: Bytes) -> BoxFuture<'static, Vec<Greeted>> {
+        greeting::greet(self.local.clone(), address.to_owned(), body).boxed()
     }
 
     fn serve(&self, service: Arc<dyn Service>) {

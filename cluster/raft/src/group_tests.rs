@@ -42,6 +42,10 @@ impl Transport for Followers {
         self.clock.sleep(round_trip).map(move |()| Ok(response)).boxed()
     }
 
+    fn greet(&self, _: &str, _: Bytes) -> BoxFuture<'static, Vec<nethical_env::Greeted>> {
+        std::future::pending().boxed()
+    }
+
     fn serve(&self, _: Arc<dyn Service>) {}
 
     fn set_members(&self, _: &BTreeMap<NodeId, String>) {}

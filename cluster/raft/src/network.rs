@@ -327,6 +327,10 @@ mod tests {
             self.clock.sleep(delay.min(timeout)).map(move |()| response).boxed()
         }
 
+        fn greet(&self, _: &str, _: Bytes) -> BoxFuture<'static, Vec<nethical_env::Greeted>> {
+            std::future::pending().boxed()
+        }
+
         fn serve(&self, _: Arc<dyn Service>) {}
 
         fn set_members(&self, _: &BTreeMap<NodeId, String>) {}

@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf};
 use tokio::sync::mpsc;
 
 use nethical_cluster::runtime::tasks::Supervision;
-use nethical_env::{Env, Lane, Service, Transport, TransportError, timeout};
+use nethical_env::{Env, Greeted, Lane, Service, Transport, TransportError, timeout};
 use nethical_protocol::ids::NodeId;
 
 /// The number that identifies tunnel calls among the transport's message kinds. It is far above the
@@ -150,6 +150,10 @@ impl Transport for WithTunnels<dyn Transport> {
         self.0.call(to, lane, kind, body, deadline)
     }
 
+    fn greet(&self, address: &str, body: Bytes) -> BoxFuture<'static, Vec<Greeted>> {
+        self.0.greet(address, body)
+    }
+
     fn serve(&self, service: Arc<dyn Service>) {
         self.0.serve(Arc::new(WithTunnels(service, self.1.clone())));
     }
@@ -173,5 +177,9 @@ impl Service for WithTunnels<dyn Service> {
 
     fn handle_unbound(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Bytes> {
         self.0.handle_unbound(from, lane, kind, body)
+    }
+
+    fn handle_greeting(&self, from: NodeId, body: &[u8]) -> Bytes {
+        self.0.handle_greeting(from, body)
     }
 }

@@ -11,11 +11,12 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use nethical_env::{Clock, Lane, Service, Transport, TransportError};
+use nethical_env::{Clock, Greeted, GreetingError, Lane, Service, Transport, TransportError};
 use nethical_protocol::ids::NodeId;
 
 use crate::world::links::Links;
 use crate::world::transport::DIAL_TIMEOUT;
+use crate::world::udp::node_at;
 
 /// The transport of `node`, with the firewalls of the other nodes in front of it.
 pub(super) struct Firewalled {
@@ -39,6 +40,14 @@ impl Transport for Firewalled {
         }
         let error = TransportError::NotSent { to, why: "the peer accepts no connections".to_owned() };
         self.clock.sleep(DIAL_TIMEOUT.min(deadline)).map(|()| Err(error)).boxed()
+    }
+
+    fn greet(&self, address: &str, body: Bytes) -> BoxFuture<'static, Vec<Greeted>> {
+        if !node_at(address).is_some_and(|to| self.links.condition(self.node, to).rejects_calls) {
+            return self.inner.greet(address, body);
+        }
+        let error = GreetingError::Failed("the peer accepts no connections".to_owned());
+        self.clock.sleep(DIAL_TIMEOUT).map(|()| vec![Err(error)]).boxed()
     }
 
     fn serve(&self, service: Arc<dyn Service>) {

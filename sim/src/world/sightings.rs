@@ -16,7 +16,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use parking_lot::Mutex;
 
-use nethical_env::{Env, Lane, Service, Transport, TransportError};
+use nethical_env::{Env, Greeted, Lane, Service, Transport, TransportError};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_raft::codec::group_of;
 
@@ -134,6 +134,10 @@ impl Transport for Watched {
         sightings.note_message(own, to, kind, &body, group_of(kind, &body));
         let answer = self.inner.call(to, lane, kind, body, deadline);
         answer.inspect_ok(move |answer| sightings.note_message(to, own, kind, answer, None)).boxed()
+    }
+
+    fn greet(&self, address: &str, body: Bytes) -> BoxFuture<'static, Vec<Greeted>> {
+        self.inner.greet(address, body)
     }
 
     fn serve(&self, service: Arc<dyn Service>) {

@@ -11,7 +11,7 @@
 //! connection broke so recently that it has not timed out yet, the call is sent and may fail with
 //! `Lost`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,12 +23,13 @@ use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
 use tokio::sync::{mpsc, oneshot};
 
-use nethical_env::{Clock, Lane, Scope, Service, Transport, TransportError};
+use nethical_env::{Clock, Greeted, GreetingError, Lane, Scope, Service, Transport, TransportError};
 use nethical_protocol::ids::NodeId;
 
 use crate::engine::clock::SimClock;
 use crate::trace::{Field, Trace};
 use crate::world::links::{Link, Links};
+use crate::world::udp::node_at;
 
 /// Maximum number of messages in flight in one lane.
 const LANE_QUEUE_MAX: usize = 4_096;
@@ -38,6 +39,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 const JITTER_PERCENT: u64 = 15;
 /// Time that a failed connection attempt takes. An immediate error would let callers busy-loop.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_millis(20);
+/// Kind of the messages that carry greetings. They are delivered regardless of member lists and cluster ids.
+const KIND_GREETING: u16 = u16::MAX;
 
 /// The simulated network between all nodes. Clones share the same state.
 #[derive(Clone)]
@@ -71,9 +74,9 @@ struct Endpoint {
     incarnation: u64,
     scope: Option<Scope>,
     service: Option<Arc<dyn Service>>,
-    /// The nodes that this node communicates with. It is `None`, which allows all nodes, until the
-    /// node sets its member list.
-    members: Option<BTreeSet<NodeId>>,
+    /// The nodes that this node communicates with, each with whether its address is known. It is
+    /// `None`, which allows all nodes, until the node sets its member list.
+    members: Option<BTreeMap<NodeId, bool>>,
     cluster_id: Option<[u8; 32]>,
 }
 
@@ -152,10 +155,10 @@ impl Network {
         if !state.is_alive(transport.node, transport.incarnation) {
             return Err("the sending node has crashed in the simulation");
         }
-        if !state.knows(path.from, to) {
+        if kind != KIND_GREETING && !state.has_address(path.from, to) {
             return Err("no such peer is known to this node");
         }
-        if !state.knows(to, path.from) {
+        if kind != KIND_GREETING && !state.knows(to, path.from) {
             return Err("the peer does not list this node as a member");
         }
         let receiver = state.ends.get(&to).filter(|end| end.service.is_some()).map(|end| end.incarnation);
@@ -222,16 +225,20 @@ impl Network {
         let Path { from, to, lane } = path;
         let own = self.inner.state.lock().cluster_id(to);
         let is_foreign = own.zip(cluster_id).is_some_and(|(own, other)| own != other);
-        let taker = if is_lost || is_foreign { None } else { self.receiver(path, receiver) };
+        let is_admitted = kind == KIND_GREETING || (!is_foreign && self.inner.state.lock().knows(to, from));
+        let taker = if is_lost || !is_admitted { None } else { self.receiver(path, receiver) };
         let Some((scope, service)) = taker else {
             self.note(to, "lost", path, kind, &body);
             return;
         };
         self.note(to, "deliver", path, kind, &body);
         let handle = async move {
-            match own == cluster_id {
-                true => service.handle(from, lane, kind, body),
-                false => service.handle_unbound(from, lane, kind, body),
+            if kind == KIND_GREETING {
+                std::future::ready(service.handle_greeting(from, &body)).boxed()
+            } else if own == cluster_id {
+                service.handle(from, lane, kind, body)
+            } else {
+                service.handle_unbound(from, lane, kind, body)
             }
         };
         let work = scope.enter(handle).await;
@@ -249,7 +256,7 @@ impl Network {
             return None;
         }
         let state = self.inner.state.lock();
-        if !state.is_alive(path.to, incarnation) || !state.knows(path.to, path.from) {
+        if !state.is_alive(path.to, incarnation) {
             return None;
         }
         let end = state.ends.get(&path.to)?;
@@ -333,7 +340,13 @@ impl State {
     /// list yet.
     fn knows(&self, node: NodeId, other: NodeId) -> bool {
         let members = self.ends.get(&node).and_then(|end| end.members.as_ref());
-        members.is_none_or(|members| members.contains(&other))
+        members.is_none_or(|members| members.contains_key(&other))
+    }
+
+    /// Like [`State::knows`], but `node` must also have been given the address of `other`.
+    fn has_address(&self, node: NodeId, other: NodeId) -> bool {
+        let members = self.ends.get(&node).and_then(|end| end.members.as_ref());
+        members.is_none_or(|members| members.get(&other) == Some(&true))
     }
 
     fn cluster_id(&self, node: NodeId) -> Option<[u8; 32]> {
@@ -425,6 +438,18 @@ impl Transport for SimTransport {
         .boxed()
     }
 
+    fn greet(&self, address: &str, body: Bytes) -> BoxFuture<'static, Vec<Greeted>> {
+        let Some(to) = node_at(address) else {
+            return std::future::ready(vec![Err(GreetingError::Failed("no such address".to_owned()))]).boxed();
+        };
+        let response = self.call(to, Lane::Control, KIND_GREETING, body, IDLE_TIMEOUT);
+        async move {
+            let response = response.await.map_err(|error| GreetingError::Failed(error.to_string()));
+            vec![response.map(|body| (to, body))]
+        }
+        .boxed()
+    }
+
     fn serve(&self, service: Arc<dyn Service>) {
         let mut state = self.network.inner.state.lock();
         if !state.is_alive(self.node, self.incarnation) {
@@ -435,14 +460,18 @@ impl Transport for SimTransport {
         }
     }
 
-    /// Stores only the node ids, because this network does not use addresses.
+    /// Stores only whether each node has an address, because this network routes by node id. As with
+    /// QUIC, an empty address does not replace a known one.
     fn set_members(&self, members: &BTreeMap<NodeId, String>) {
         let mut state = self.network.inner.state.lock();
         if !state.is_alive(self.node, self.incarnation) {
             return;
         }
         if let Some(end) = state.ends.get_mut(&self.node) {
-            end.members = Some(members.keys().copied().collect());
+            let before = end.members.take().unwrap_or_default();
+            let had_address = |node: &NodeId| before.get(node) == Some(&true);
+            let entries = members.iter().map(|(node, address)| (*node, !address.is_empty() || had_address(node)));
+            end.members = Some(entries.collect());
         }
     }
 

@@ -57,6 +57,11 @@ pub fn address_of(node: NodeId) -> SocketAddr {
     SocketAddr::V6(SocketAddrV6::new(Ipv6Addr::from_bits(PREFIX | u128::from(node.0)), PORT, 0, 0))
 }
 
+/// Returns the node whose address is `address` (`ip:port`).
+pub fn node_at(address: &str) -> Option<NodeId> {
+    node_of(address.parse().ok()?)
+}
+
 fn node_of(address: SocketAddr) -> Option<NodeId> {
     match address {
         SocketAddr::V6(v6) => Some(NodeId(u64::try_from(v6.ip().to_bits() ^ PREFIX).ok()?)),

@@ -9,13 +9,14 @@ use quinn::Incoming;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use nethical_env::Service;
+use nethical_protocol::message::{ALPN_GREETING, ALPN_JOIN};
 
 use super::answer::Stream;
 use super::gates::Gates;
 use super::local::LocalEndpoint;
 use super::transport::{self, CLOSE_DUPLICATE, CLOSE_IDENTITY, CLOSE_STREAM, IDLE_TIMEOUT};
 use super::warnings::Warnings;
-use super::{duplicate, join};
+use super::{duplicate, greeting, join, tls};
 use crate::socket::canonical;
 
 /// Maximum number of concurrent TLS handshakes, each of which uses about 1 ms of CPU time and 50 KB
@@ -90,19 +91,25 @@ impl PeerAcceptor {
             return tracing::debug!(%address, "TLS handshake with a peer failed");
         };
         drop(handshake);
-        if join::is_join(&connection) {
+        if tls::has_protocol(&connection, ALPN_JOIN) {
             let (Some(handler), Ok(_permit)) = (self.local.join_handler.get(), self.joins.try_acquire()) else {
                 return transport::close(&connection, CLOSE_STREAM, "the node is starting or busy with other joins");
             };
             return join::serve(&*self.local.clock, &connection, handler).await;
         }
-        let Some(from) = self.local.authenticate(&connection).filter(|from| *from != self.local.node) else {
+        // A node may be its own seed.
+        let is_greeting = tls::has_protocol(&connection, ALPN_GREETING);
+        let Some(from) = self.local.authenticate(&connection).filter(|from| is_greeting || *from != self.local.node)
+        else {
             self.local.counters.refused();
             if self.strangers.is_due(self.local.node, self.local.clock.now()) {
                 tracing::warn!(%address, "rejecting a connection whose certificate is not issued for a cluster node");
             }
             return transport::close(&connection, CLOSE_IDENTITY, "the certificate is not issued for a cluster node");
         };
+        if is_greeting {
+            return greeting::serve(&self.local, &connection, self.service.clone(), from).await;
+        }
         if let Some(first) =
             duplicate::find_alive(&*self.local.clock, &self.local.members.elsewhere(from, address)).await
         {

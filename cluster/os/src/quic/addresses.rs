@@ -17,12 +17,12 @@ use nethical_env::{Clock, Scope};
 use crate::socket::can_reach;
 
 /// How long a connection attempt waits for the resolver.
-const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval at which a pending connection attempt checks that the hostname still resolves to its
 /// address.
 const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of addresses used per hostname. Further addresses are ignored.
-const ADDRESSES_MAX: usize = 16;
+pub(super) const ADDRESSES_MAX: usize = 16;
 
 /// Resolves `host:port` to its current addresses, in order of preference. It is never called with
 /// an IP address.

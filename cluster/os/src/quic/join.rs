@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use quinn::crypto::rustls::{HandshakeData, QuicClientConfig};
+use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connection, Endpoint};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -44,12 +44,6 @@ pub enum JoinError {
     Unreachable(String),
 }
 
-/// Returns `true` if the client of `connection` wants to join the cluster.
-pub(super) fn is_join(connection: &Connection) -> bool {
-    let handshake = connection.handshake_data().and_then(|data| data.downcast::<HandshakeData>().ok());
-    handshake.is_some_and(|handshake| handshake.protocol.as_deref() == Some(ALPN_JOIN))
-}
-
 /// Answers the one request of a connection, and closes the connection.
 pub(super) async fn serve(clock: &dyn Clock, connection: &Connection, handler: &JoinHandler) {
     let exchange = async {
@@ -64,7 +58,7 @@ pub(super) async fn serve(clock: &dyn Clock, connection: &Connection, handler: &
         timeout(clock, transport::IDLE_TIMEOUT, connection.closed()).await
     };
     timeout(clock, EXCHANGE_TIMEOUT, exchange).await;
-    transport::close(connection, transport::CLOSE_STREAM, "the join request is over");
+    transport::close(connection, transport::CLOSE_STREAM, "the exchange is over");
 }
 
 /// Sends `request` to the node at `address`, and returns its response. `ca_fingerprint` is the

@@ -30,6 +30,8 @@ pub(super) struct LocalEndpoint {
     pub(super) endpoint: Endpoint,
     /// The configuration for outgoing connections, with the certificate and trusted CAs.
     pub(super) client: ClientConfig,
+    /// Like `client`, but for greetings.
+    pub(super) greeting_client: ClientConfig,
     pub(super) resolve: Arc<Resolve>,
     /// The nodes that may call this one.
     pub(super) members: Members,

@@ -134,6 +134,10 @@ impl Service for Echo {
         }
         .boxed()
     }
+
+    fn handle_greeting(&self, from: NodeId, _: &[u8]) -> Bytes {
+        Bytes::from(format!("hello, node {from}"))
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,21 +9,22 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::RwLock;
-use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
+use quinn::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, Connection, ServerConfig, TimeSource};
-use rustls::RootCertStore;
-use rustls::client::Resumption;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::time_provider::TimeProvider;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use nethical_env::Clock;
 use nethical_protocol::ids::NodeId;
-use nethical_protocol::message::{ALPN_JOIN, ALPN_PEER};
+use nethical_protocol::message::{ALPN_GREETING, ALPN_JOIN, ALPN_PEER};
 
 use super::QuicError;
 
@@ -65,6 +66,12 @@ pub fn key_fingerprint(certificate: &CertificateDer<'_>) -> Option<[u8; 32]> {
 /// Returns the certificate of the remote side of a connection that has completed its handshake.
 pub(super) fn certificate_of(connection: &Connection) -> Option<CertificateDer<'static>> {
     connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?.into_iter().next()
+}
+
+/// Returns `true` if `connection` has negotiated the ALPN protocol id `protocol`.
+pub(super) fn has_protocol(connection: &Connection, protocol: &[u8]) -> bool {
+    let handshake = connection.handshake_data().and_then(|data| data.downcast::<HandshakeData>().ok());
+    handshake.is_some_and(|handshake| handshake.protocol.as_deref() == Some(protocol))
 }
 
 /// Selects the certificate of an incoming connection. A joining node pins the cluster's current CA, whereas
@@ -109,7 +116,7 @@ pub(super) fn configs(
         .map_err(refuse)?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(certificates.clone());
-    server.alpn_protocols = vec![ALPN_PEER.to_vec(), ALPN_JOIN.to_vec()];
+    server.alpn_protocols = vec![ALPN_PEER.to_vec(), ALPN_JOIN.to_vec(), ALPN_GREETING.to_vec()];
     server.send_tls13_tickets = 0;
     let mut client = rustls::ClientConfig::builder_with_details(provider, time.clone())
         .with_protocol_versions(&[&rustls::version::TLS13])
@@ -124,6 +131,69 @@ pub(super) fn configs(
     let mut server = ServerConfig::with_crypto(Arc::new(server));
     server.time_source(time);
     Ok((server, ClientConfig::new(Arc::new(client)), certificates))
+}
+
+/// Builds the client TLS configuration for greetings, which accepts the certificate of any node.
+pub(super) fn greeting_config(
+    clock: &Arc<dyn Clock>,
+    provider: Arc<CryptoProvider>,
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+    ca: Vec<CertificateDer<'static>>,
+) -> Result<ClientConfig, QuicError> {
+    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots(ca)?), provider.clone());
+    let verifier = AnyNode(verifier.build().map_err(refuse)?);
+    let mut client = rustls::ClientConfig::builder_with_details(provider, Arc::new(WallTime(clock.clone())))
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .map_err(refuse)?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_client_auth_cert(chain, key)
+        .map_err(refuse)?;
+    client.alpn_protocols = vec![ALPN_GREETING.to_vec()];
+    client.resumption = Resumption::disabled();
+    Ok(ClientConfig::new(Arc::new(QuicClientConfig::try_from(client).map_err(refuse)?)))
+}
+
+/// Verifies a certificate for the node that the certificate itself identifies.
+#[derive(Debug)]
+struct AnyNode(Arc<WebPkiServerVerifier>);
+
+impl ServerCertVerifier for AnyNode {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let node = node_of_certificate(leaf).ok_or(CertificateError::NotValidForName)?;
+        let name = ServerName::try_from(name_of_node(node)).map_err(|_| CertificateError::NotValidForName)?;
+        self.0.verify_server_cert(leaf, chain, &name, ocsp, now)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_verify_schemes()
+    }
 }
 
 fn roots(ca: Vec<CertificateDer<'static>>) -> Result<RootCertStore, QuicError> {

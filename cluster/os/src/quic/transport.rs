@@ -155,13 +155,12 @@ pub(super) fn reset_secret(key: &PrivateKeyDer<'_>) -> hmac::Key {
     hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&own, b"nethical peer reset 1").as_ref())
 }
 
-/// Applies the flow control settings, the timeouts and the random number generator of `scope` to
-/// the server and client configurations.
-fn configured(scope: &Scope, mut server: ServerConfig, mut client: ClientConfig) -> (ServerConfig, ClientConfig) {
-    server.transport_config(transport()).max_incoming(INCOMING_MAX).migration(false).token_key(token_key(scope));
+/// Applies the flow control settings, the timeouts and the random number generator of `scope` to a
+/// client configuration.
+pub(super) fn configured(scope: &Scope, mut client: ClientConfig) -> ClientConfig {
     let rng = scope.clone();
     client.transport_config(transport()).initial_dst_cid_provider(Arc::new(move || first_id(&rng)));
-    (server, client)
+    client
 }
 
 /// Creates a QUIC endpoint on the socket, and returns it with the client configuration. All
@@ -171,7 +170,7 @@ pub(super) fn endpoint(
     scope: &Scope,
     socket: Arc<dyn AsyncUdpSocket>,
     secret: &hmac::Key,
-    server: ServerConfig,
+    mut server: ServerConfig,
     client: ClientConfig,
 ) -> io::Result<(Endpoint, ClientConfig)> {
     let mut config = EndpointConfig::new(Arc::new(secret.clone()));
@@ -179,7 +178,8 @@ pub(super) fn endpoint(
     scope.fill(&mut seed);
     let rng = scope.clone();
     config.rng_seed(Some(seed)).cid_generator(move || Box::new(Ids(rng.fork_rng())));
-    let (server, client) = configured(scope, server, client);
+    server.transport_config(transport()).max_incoming(INCOMING_MAX).migration(false).token_key(token_key(scope));
+    let client = configured(scope, client);
     let runtime = Arc::new(ScopeRuntime { scope: scope.clone() });
     Ok((Endpoint::new_with_abstract_socket(config, Some(server), socket, runtime)?, client))
 }

@@ -5,6 +5,8 @@ use std::net::Ipv4Addr;
 
 use parking_lot::Mutex;
 
+use nethical_env::GreetingError;
+
 use super::*;
 
 /// Fake DNS records that a test can change at any time.
@@ -241,4 +243,24 @@ async fn a_join_request_is_sent_only_to_a_node_of_the_pinned_ca() {
     // Anyone can add the CA's certificate to a chain, because it is public.
     let (forged, _heard) = start(&other);
     assert!(request_join(&clock, forged.address, fingerprint(&authority), b"x").await.is_err());
+}
+
+#[tokio::test]
+async fn a_greeting_identifies_every_node_behind_a_name_and_rejects_other_clusters() {
+    let authority = Authority::new();
+    let names = Names::default();
+    let one = start_with_names(&authority, &names);
+    let three = Node::start(&authority, 3);
+    let foreign = Node::start(&Authority::new(), 3);
+    let _heard = [&one, &three, &foreign].map(Echo::serve);
+    let greet = async || one.transport.greet("seeds.test:9100", Bytes::new()).await;
+    assert_eq!(greet().await, [Err(GreetingError::Failed("cannot resolve the name: no such name".to_owned()))]);
+
+    names.lead("seeds.test:9100", &[one.address, three.address, foreign.address]);
+    let found = |node| Ok((NodeId(node), Bytes::from_static(b"hello, node 1")));
+    assert_eq!(greet().await, [found(1), found(3), Err(GreetingError::Foreign)]);
+
+    names.lead("seeds.test:9100", &[three.address]);
+    one.transport.pin_key(NodeId(3), [0; 32]);
+    assert!(greet().await[0].is_err(), "a pinned key applies to greetings too");
 }
