@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use nethical_env::Env;
 use nethical_protocol::api::*;
 use nethical_protocol::ids::NodeId;
+use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::Topology;
 
 use crate::api::Handlers;
@@ -22,15 +23,17 @@ use crate::decide::keys::Keys;
 use crate::membership::join::Ready;
 use crate::membership::lag::LagMonitor;
 use crate::membership::messages::{
-    BootstrapRequestV1, BootstrappedRequestV1, BootstrappedResponseV1, ConfirmClockRequestV1, ConfirmClockResponseV1,
-    HelloRequestV1, HelloResponseV1, JoinRequestV2, JoinResponseV2, ProbeRequestV1, ProbeResponseV1, ReplicasRequestV1,
-    ReplicasResponseV1, SettingsRequestV1, SettingsResponseV1, TopologyRequestV1,
+    BootstrapRequestV1, BootstrapResponseV1, BootstrappedRequestV1, BootstrappedResponseV1, ConfirmClockRequestV1,
+    ConfirmClockResponseV1, HelloRequestV1, HelloResponseV1, JoinRequestV2, JoinResponseV2, ProbeRequestV1,
+    ProbeResponseV1, ReplicasRequestV1, ReplicasResponseV1, SettingsRequestV1, SettingsResponseV1, TopologyRequestV1,
 };
 use crate::membership::round_trips::RoundTripMonitor;
+use crate::membership::seeds::Seeds;
 use crate::membership::status::status_for;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
-use crate::runtime::bootstrap::{self, BootstrapRecordV1, Refusal};
+use crate::runtime::bootstrap::{self, Refusal};
+use crate::runtime::initial_members;
 use crate::runtime::live_keyring::LiveKeyring;
 use crate::runtime::log_time::ClockMonitor;
 use crate::runtime::machine::MachineStatus;
@@ -58,6 +61,7 @@ pub mod rebalance;
 pub mod removal;
 pub mod report;
 pub mod round_trips;
+pub mod seeds;
 pub mod status;
 pub mod supervise;
 pub mod voters;
@@ -71,6 +75,11 @@ pub struct Membership {
     /// The cluster id. It is set once this node learns it from its keyring, its disk or the
     /// bootstrap record.
     pub cluster_id: Arc<OnceLock<[u8; 32]>>,
+    /// The [nodes](initial_members) with which this node may create the cluster. `None` if it does not have
+    /// that permission, or no longer has it.
+    pub initial_members: Mutex<Option<Vec<RingNode>>>,
+    /// The results of greeting the seed addresses.
+    pub seeds: Seeds,
     pub clock_monitor: Arc<ClockMonitor>,
     pub machine: Arc<MachineStatus>,
     pub rpc: Arc<Rpc>,
@@ -132,16 +141,28 @@ impl Membership {
     /// # Errors
     /// Fails if the record cannot be saved, or if it does not match this node's configuration or
     /// cluster id. After a mismatch, the node must stop.
-    pub async fn learn(&self, record: BootstrapRecordV1) -> Result<(), Refusal> {
-        let options = &self.options;
-        let mut differences = bootstrap::differences(&record, options);
+    pub async fn learn(&self, response: BootstrapResponseV1) -> Result<(), Refusal> {
+        let BootstrapResponseV1 { record, is_new_cluster } = response;
+        let mut differences = bootstrap::differences(&record, &self.options);
         differences.extend(bootstrap::bootstrap_mismatch(&record, self.cluster_id.get()));
         bootstrap::refuse(&differences)?;
+
+        // This node may have been set up again from an unused copy of its directory. With both the record
+        // and the permission, it could bootstrap a second control group.
+        if !is_new_cluster {
+            self.end_permission_to_create().await?;
+        }
         nethical_env::pass(&*self.env.clock, "bootstrap.save").await;
         bootstrap::save(&self.env.disk, &record).await?;
         self.env.transport.set_cluster_id(*self.cluster_id.get_or_init(|| record.cluster_id));
-        self.topology.set_bootstrap_record(record, options);
+        self.topology.set_bootstrap_record(record);
         Ok(())
+    }
+
+    /// Durably gives up the permission to create the cluster.
+    async fn end_permission_to_create(&self) -> std::io::Result<()> {
+        *self.initial_members.lock() = None;
+        initial_members::remove(&*self.env.disk).await
     }
 }
 
@@ -151,7 +172,7 @@ rpcs! {
     53: HelloRequestV1 => HelloResponseV1;
     54: BootstrappedRequestV1 => Option<BootstrappedResponseV1>;
     57: ReportRequestV1 => NodeReportV1;
-    59: BootstrapRequestV1 => Option<BootstrapRecordV1>;
+    59: BootstrapRequestV1 => Option<BootstrapResponseV1>;
     109 via Never: JoinRequestV2 => JoinResponseV2;
     110: ReplicasRequestV1 => ReplicasResponseV1;
     111: TopologyRequestV1 => Option<Topology>;
@@ -160,7 +181,9 @@ rpcs! {
 }
 
 impl BootstrapRequestV1 {
-    pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> Option<BootstrapRecordV1> {
-        membership.topology.bootstrap_record().as_deref().cloned()
+    pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> Option<BootstrapResponseV1> {
+        let record = membership.topology.bootstrap_record().as_deref().cloned()?;
+        let is_new_cluster = membership.initial_members.lock().is_some() && !membership.topology.is_current();
+        Some(BootstrapResponseV1 { record, is_new_cluster })
     }
 }

@@ -24,6 +24,7 @@ use crate::replicas::lifecycle::State;
 use crate::residency::{Residency, VisiblePartitions};
 use crate::rules::cache::Rules;
 use crate::rules::{ControlEntryV1, ControlMachine};
+use crate::runtime::address_book::AddressBook;
 use crate::runtime::applied_version::AppliedVersion;
 use crate::runtime::backup_state::BackupState;
 use crate::runtime::log_time::ClockMonitor;
@@ -43,6 +44,7 @@ pub struct LocalReplicas {
     pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
+    pub address_book: Arc<AddressBook>,
     pub machine: Arc<MachineStatus>,
     pub clock_monitor: Arc<ClockMonitor>,
     pub rpc: Arc<Rpc>,

@@ -1,11 +1,13 @@
 //! Infrastructure shared by all of a node's subsystems (called *features*): node options, topology,
 //! Raft log timestamps, RPC and supervised tasks.
 
+pub mod address_book;
 pub mod applied_version;
 pub mod backup_state;
 pub mod bootstrap;
 pub mod cbor;
 pub mod identity;
+pub mod initial_members;
 pub mod key_file;
 mod leader_searches;
 pub mod live_keyring;

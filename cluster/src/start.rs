@@ -16,7 +16,6 @@ use nethical_audit_store::text::file::TextIndexes;
 use nethical_env::{Env, Fault};
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::probe;
-use nethical_protocol::topology::Topology;
 use nethical_raft::wal::OnFatal;
 
 use crate::admission::gossip;
@@ -31,15 +30,15 @@ use crate::decide::ring_keys::KekStore;
 use crate::erasure::close;
 use crate::membership::supervise::{RoundState, pinned_segments_max, round};
 use crate::membership::voters::ReconfiguringGroups;
-use crate::membership::{bootstrap_record, clock_probes, rebalance, removal};
+use crate::membership::{bootstrap_record, clock_probes, rebalance, removal, seeds};
 use crate::notifications::{health, notices};
 use crate::quota::lease;
 use crate::rules::compiled::Prepared;
-use crate::runtime::bootstrap::{self, BootstrapRecordV1};
+use crate::runtime::bootstrap;
 use crate::runtime::identity::Identity;
 use crate::runtime::options::Options;
 use crate::runtime::tasks::Kind;
-use crate::runtime::topology;
+use crate::runtime::{initial_members, topology};
 use crate::start::handles::{NodeHandles, Opened};
 use crate::start::view::Assignments;
 use crate::stats::{saved_alarms, sums};
@@ -47,7 +46,6 @@ use crate::tenants::deletion;
 use crate::{backup, cluster_keys};
 
 mod actor;
-mod callers;
 mod damage;
 pub mod handles;
 mod launch;
@@ -61,13 +59,14 @@ const ROUND: Duration = Duration::from_millis(500);
 type Start = fn(Arc<NodeHandles>) -> BoxFuture<'static, ()>;
 
 /// The supervised background tasks, with the names that are shown to operators.
-const MAINTENANCE: [(&str, Kind, Start); 27] = [
+const MAINTENANCE: [(&str, Kind, Start); 28] = [
     ("control-events", Kind::Writes, |handles| sync::run(handles.control.clone()).boxed()),
     ("control-compaction", Kind::Talks, |handles| compact::run(handles.control.clone()).boxed()),
     ("cluster-keys", Kind::Writes, |handles| cluster_keys::run(handles.cluster_keys.clone()).boxed()),
     ("closed-erasures", Kind::Talks, |handles| close::run(handles.erasure.clone()).boxed()),
     ("new-tenants", Kind::Talks, |handles| sync::provision(handles.control.clone()).boxed()),
     ("clock-probes", Kind::Talks, |handles| clock_probes::run(handles.membership.clone()).boxed()),
+    ("seeds", Kind::Talks, |handles| seeds::run(handles.membership.clone()).boxed()),
     ("bootstrap-record", Kind::Writes, |handles| bootstrap_record::learn(handles.membership.clone()).boxed()),
     ("bootstrap-marker", Kind::Writes, |handles| bootstrap_record::remember(handles.membership.clone()).boxed()),
     ("rebalance", Kind::Talks, |handles| rebalance::run(handles.membership.clone()).boxed()),
@@ -131,7 +130,12 @@ async fn begin(
     let is_confirmed = bootstrap::is_confirmed(&*env.disk).await.map_err(failed("the bootstrap record"))?;
     let was_member = is_confirmed || keyring.cluster_id.is_some();
     let cluster_id = Arc::new(known.map(OnceLock::from).unwrap_or_default());
-    let topology = first_topology(&env, bootstrap_record.as_ref(), &options).await.map_err(failed("the topology"))?;
+    let initial_members = initial_members::read(&*env.disk).await.map_err(failed("the initial members"))?;
+    let initial_members = initial_members.filter(|_| !was_member);
+    let saved = topology::load(&*env.disk).await.map_err(failed("the topology"))?;
+    let topology = saved
+        .or_else(|| bootstrap_record.as_ref().map(|record| record.topology.clone()))
+        .unwrap_or_else(|| topology::placeholder(&options, initial_members.as_deref()));
     let mut identity =
         Identity::load(&env.disk, options.node, &keyring).await.map_err(failed("this node's identity"))?;
     let wal = damage::open_log(&env, &mut identity, on_fatal.clone()).await.map_err(failed("the write-ahead log"))?;
@@ -151,6 +155,7 @@ async fn begin(
         topology,
         keyring,
         cluster_id,
+        initial_members,
         ring_keys,
         seeds,
         texts,
@@ -158,8 +163,9 @@ async fn begin(
         wal,
     });
     if let Some(record) = bootstrap_record {
-        handles.topology.set_bootstrap_record(record, &handles.options);
+        handles.topology.set_bootstrap_record(record);
     }
+    handles.replicas.address_book.publish();
     saved_alarms::load(&handles.stats).await;
     handles.env.transport.serve(handles.peer_service(was_member));
     let known_groups = identity.groups();
@@ -217,18 +223,6 @@ fn spawn_task(
     let own = handles.clone();
     let run = move || start(own.clone()).map(Ok).boxed();
     handles.supervision.tasks.spawn(handles.options.node, name, kind, env.scope.clone(), env.clock.clone(), run);
-}
-
-/// Returns the topology that a node starts with: the last saved topology, or else the initial
-/// topology from the bootstrap record or the configuration.
-async fn first_topology(
-    env: &Env,
-    bootstrap_record: Option<&BootstrapRecordV1>,
-    options: &Options,
-) -> std::io::Result<Topology> {
-    let known = topology::load(&*env.disk).await?;
-    let bootstrapped = || bootstrap_record.map(|record| topology::of_bootstrap(record, options));
-    Ok(known.or_else(bootstrapped).unwrap_or_else(|| topology::of_options(options)))
 }
 
 impl Starter {

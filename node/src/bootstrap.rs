@@ -5,12 +5,17 @@
 //! DIR/ca/ca.pem    the certificate of the cluster's CA, for clients
 //! DIR/recovery-key decrypts the keys that the cluster generates, for a restore
 //! DIR/node-<k>/    everything that node k needs, to be copied to its host
-//! DIR/node-<k>/config.toml, ca.pem, keyring, kek, data/
+//! DIR/node-<k>/config.toml, ca.pem, keyring, kek
+//! DIR/node-<k>/data/initial-members.json   the permission to create the cluster, which the node deletes
 //! ```
 
 use std::path::Path;
 
+use anyhow::Context;
+
 use nethical_audit::keys::Keyring;
+use nethical_cluster::runtime::initial_members;
+use nethical_protocol::ring::RingNode;
 
 use crate::config::PeerConfig;
 use crate::files;
@@ -22,6 +27,7 @@ pub mod join;
 pub mod keys;
 pub mod plan;
 pub mod restore;
+mod seeds;
 pub mod settings;
 
 use settings::Settings;
@@ -60,8 +66,39 @@ fn provision_with(
             continue;
         }
         files::make(own.join("data"))?;
+        // A node with a keyring may already have used its permission.
+        if !own.join("keyring").exists() {
+            write_initial_members(&own.join("data"), nodes)?;
+        }
         keys::ensure_keyring(&own, cluster_keys)?;
         settings::write(&own, head, node, shared, nodes)?;
     }
     Ok(())
+}
+
+/// Permits the node with the data directory `data` to create a cluster of `members`, once.
+fn write_initial_members(data: &Path, members: &[PeerConfig]) -> anyhow::Result<()> {
+    let members: Vec<RingNode> = members.iter().map(PeerConfig::ring_node).collect();
+    files::make(data)?;
+    files::replace(&data.join(initial_members::FILE), &initial_members::encode(&members))
+}
+
+/// Moves an unused permission to create the cluster from the data directory that `nethical init` prepared
+/// to the one that the node uses. They differ if an env file or a flag overrides `node.data_dir`.
+#[allow(clippy::disallowed_methods, reason = "the file is moved before a node runs with it")]
+pub fn move_initial_members(prepared: &Path, data: &Path) -> anyhow::Result<()> {
+    let source = prepared.join(initial_members::FILE);
+    if !source.exists() {
+        return Ok(());
+    }
+    files::make(data)?;
+    let moved = || {
+        if prepared.canonicalize()? != data.canonicalize()? {
+            files::replace(&data.join(initial_members::FILE), &std::fs::read(&source)?)?;
+            std::fs::remove_file(&source)?;
+            std::fs::File::open(prepared)?.sync_all()?;
+        }
+        anyhow::Ok(())
+    };
+    moved().with_context(|| format!("moving {} to {}", source.display(), data.display()))
 }

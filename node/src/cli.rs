@@ -46,7 +46,7 @@ pub struct Cli {
 enum Command {
     /// Run a node, or list, add, drain and remove cluster nodes.
     Node(node::NodeCommandArgs),
-    /// Create keys, certificates and node directories for a new cluster.
+    /// Create a new cluster, or restore one from its backup.
     Init(init::InitArgs),
     /// Run a multi-node development cluster on this machine.
     Dev(dev::DevCommandArgs),

@@ -33,7 +33,7 @@ pub fn environment() -> Vec<(String, String)> {
         .collect()
 }
 
-/// One member of the cluster.
+/// The id, location and advertised addresses of one member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct PeerConfig {
     /// Node id of the member.

@@ -146,7 +146,7 @@ impl NodePlace {
         self.dir.join("log")
     }
 
-    /// Returns the node's `[[peers]]` entry.
+    /// Returns the node's id, location and addresses.
     pub fn member(&self) -> PeerConfig {
         let Self { id, region, zone, http, quic, peer, .. } = self.clone();
         PeerConfig { id: NodeId(id), region, zone, peer, http, quic }

@@ -27,6 +27,7 @@ mod reference;
 mod renewal;
 mod run;
 mod server;
+mod signals;
 mod supervisor;
 mod telemetry;
 

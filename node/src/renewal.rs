@@ -23,7 +23,6 @@ use nethical_os::quic::QuicPeerTransport;
 use crate::certs::{Ca, Identity, expiry_s, load_key};
 use crate::config::NodeConfig;
 use crate::files::replace;
-use crate::host;
 use crate::server::{listen, quic, tls};
 use crate::telemetry::metrics::SECONDS_LEFT;
 
@@ -110,9 +109,7 @@ impl ListenerTls {
 
 /// Returns the names at which clients reach this node.
 fn server_names(config: &NodeConfig) -> Vec<String> {
-    let own = config.peers.iter().filter(|peer| peer.id == config.node);
-    let addresses = own.flat_map(|peer| [&peer.http, &peer.quic]).filter_map(|address| host::split(address));
-    addresses.map(|(host, _)| host.to_owned()).chain(config.tls_names.iter().cloned()).collect()
+    config.host.iter().chain(&config.tls_names).cloned().collect()
 }
 
 /// The listeners that present a certificate.

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use anyhow::Context;
 use rustix::fs::Mode;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use nethical_audit::keys::Keyring;
@@ -32,12 +31,11 @@ use nethical_os::quic::{NetworkStack, QuicOptions, QuicPeerTransport, find_dupli
 use nethical_os::sled::SledKv;
 use nethical_os::socket::bind_tcp;
 use nethical_policy::default_bundle_text;
-use nethical_protocol::ids::NodeId;
-use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::{Addresses, Member, Topology};
 use nethical_raft::group::Timing;
 
 use crate::ballast::{self, Ballast};
+use crate::bootstrap::advertise::advertised;
 use crate::bootstrap::first_start::first_members;
 use crate::bootstrap::settings::Settings;
 use crate::bootstrap::{LEFT, join};
@@ -47,6 +45,7 @@ use crate::files::random;
 use crate::keyring::EncryptedKeyringFile;
 use crate::output::{Exit, stop};
 use crate::renewal::{self, ListenerTls};
+use crate::signals::wait_for_signal;
 use crate::supervisor::tunnel::Tunnels;
 use crate::supervisor::{TaskSupervisor, remote};
 use crate::{backup, drain, telemetry};
@@ -167,7 +166,7 @@ async fn serve_in(
     config: &NodeConfig,
     shared: Settings,
 ) -> anyhow::Result<Ended> {
-    let mut options = options(config);
+    let mut options = options(config, advertised(config)?);
     // Compare the configuration with the data directory first. If the cluster name or node id is
     // wrong, loading the keys and certificates would fail too, but with a less clear error.
     let record = bootstrap::fit(&disk, &options).await.map_err(refused)?;
@@ -181,7 +180,11 @@ async fn serve_in(
 
     let known = topology::load(&disk).await.context("reading the list of cluster members from the data directory")?;
     let peer_identity = || ca.peer_identity(config.node, &keyring.node_key_pem);
-    refuse_duplicate_node(config, known.as_ref(), peer_identity()?).await?;
+    let latest = known.as_ref().or(record.as_ref().map(|record| &record.topology));
+    refuse_duplicate_node(&options, latest, peer_identity()?).await?;
+    if let Some(topology) = latest {
+        bootstrap::check_seeds(topology, &options).map_err(refused)?;
+    }
     let (env, transport) = env(config, scope, disk, keyring.id, Arc::new(file), peer_identity()?)?;
     for topology in known.iter().chain(record.as_ref().map(|record| &record.topology)) {
         pin_keys(&transport, &topology.members);
@@ -288,15 +291,10 @@ async fn refused_as_foreign(handles: &NodeHandles, transport: &QuicPeerTransport
 /// Fails if another process with this node id is already running. Looks for that process at this
 /// node's configured address, and at the node's last known address, which is stored in the data
 /// directory.
-async fn refuse_duplicate_node(
-    config: &NodeConfig,
-    known: Option<&Topology>,
-    identity: Identity,
-) -> anyhow::Result<()> {
-    let node = config.node;
+async fn refuse_duplicate_node(options: &Options, known: Option<&Topology>, identity: Identity) -> anyhow::Result<()> {
+    let node = options.node;
     let former = known.and_then(|known| Some(known.member(node)?.addresses.peer.clone()));
-    let own = config.peers.iter().filter(|peer| peer.id == node).map(|peer| peer.peer.clone());
-    let names: Vec<String> = own.chain(former).collect();
+    let names: Vec<String> = std::iter::once(options.addresses.peer.clone()).chain(former).collect();
     let clock: Arc<dyn Clock> = Arc::new(RealClock::new());
     let found = find_duplicate(&clock, node, &names, identity.chain, identity.key, identity.authorities).await?;
     found.map_or(Ok(()), |address| Err(twin(&format!("node {node} already runs at {address}"))))
@@ -337,7 +335,6 @@ fn env(
         node: config.node,
         keyring_id,
         stack: NetworkStack::listen(config.peer_listen)?,
-        peers: config.peers.iter().map(|peer| (peer.id, peer.peer.clone())).collect(),
         certificate_chain: identity.chain,
         key: identity.key,
         ca: identity.authorities,
@@ -380,9 +377,8 @@ fn env(
     ))
 }
 
-fn options(config: &NodeConfig) -> Options {
-    let mut nodes: Vec<RingNode> = config.peers.iter().map(PeerConfig::ring_node).collect();
-    nodes.sort();
+fn options(config: &NodeConfig, own: PeerConfig) -> Options {
+    let PeerConfig { region, zone, peer, http, quic, .. } = own;
     Options {
         cluster: config.cluster.clone(),
         node: config.node,
@@ -390,9 +386,10 @@ fn options(config: &NodeConfig) -> Options {
         key_fingerprint: String::new(),
         release: crate::release(),
         pid: std::process::id(),
-        nodes,
-        addresses: config.peers.iter().map(addresses).collect(),
-        joins: config.joined,
+        region,
+        zone,
+        addresses: Addresses { peer, http, quic },
+        seeds: config.join_addresses.0.clone(),
         partitions: config.partitions,
         home: config.home(),
         replace_after_s: config.replace_after_s,
@@ -405,7 +402,6 @@ fn options(config: &NodeConfig) -> Options {
             election_min_ms: config.election_min_ms,
             election_max_ms: config.election_max_ms,
         },
-        bootstrap: config.bootstrap,
         open_tenants: config.admin_token.is_none(),
         admin_token: config.admin_token.as_deref().map(admin_token::digest),
         proxies: config.proxies.clone(),
@@ -421,11 +417,6 @@ fn options(config: &NodeConfig) -> Options {
     }
 }
 
-fn addresses(member: &PeerConfig) -> (NodeId, Addresses) {
-    let PeerConfig { id, peer, http, quic, .. } = member.clone();
-    (id, Addresses { peer, http, quic })
-}
-
 fn keyring(config: &NodeConfig) -> anyhow::Result<(Keyring, EncryptedKeyringFile)> {
     let file = EncryptedKeyringFile::of(config)?;
     let keyring = file.open()?;
@@ -435,17 +426,6 @@ fn keyring(config: &NodeConfig) -> anyhow::Result<(Keyring, EncryptedKeyringFile
         keyring.cluster
     );
     Ok((keyring, file))
-}
-
-/// Waits for SIGTERM or SIGINT.
-pub async fn wait_for_signal() -> anyhow::Result<()> {
-    let mut terminate = signal(SignalKind::terminate()).context("SIGTERM")?;
-    let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT")?;
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
-    }
-    Ok(())
 }
 
 /// Prepares the node's data for shutdown. First snapshots the partitions that have long Raft logs,

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use parking_lot::Mutex;
 use rand::Rng;
 use rand_chacha::ChaCha12Rng;
@@ -21,15 +22,17 @@ use rand_chacha::ChaCha12Rng;
 use nethical_audit::keys::Keyring;
 use nethical_cluster::cluster_keys;
 use nethical_cluster::rules::compiled::Prepared;
+use nethical_cluster::runtime::initial_members;
 use nethical_cluster::service::ClusterService;
 use nethical_cluster::start;
-use nethical_env::{Clock, Env, Scope, Transport};
+use nethical_env::{Clock, Disk, Env, Scope, Transport};
 use nethical_fakes::{DiskLatency, MemoryDisk, MemoryKv};
 use nethical_ledger::version;
 use nethical_os::presence::PresenceTable;
 use nethical_protocol::api::Operation;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::ring::RingNode;
 use nethical_protocol::sometimes;
 use nethical_protocol::topology::Topology;
 use nethical_protocol::version::{Release, VersionRange};
@@ -194,10 +197,11 @@ impl Fleet {
         let quic = (plan.net == Net::Quic).then(|| quic::network(plan, &clock, &trace, &links));
         let mut rng = rng::fork(seed, "machines");
         let mut machines = BTreeMap::new();
-        let is_spare = |node: NodeId| spec.initial_members().iter().all(|initial_member| initial_member.node != node);
+        let initial_members = spec.initial_members();
+        let is_spare = |node: NodeId| initial_members.iter().all(|initial_member| initial_member.node != node);
         for node in plan.nodes() {
             let clock = clock.machine(spec.wall_off_ms[node.0 as usize - 1]);
-            let disk = MemoryDisk::new();
+            let disk = if is_spare(node) { MemoryDisk::new() } else { initialized_disk(&initial_members) };
             set_latency(&disk, &spec, &clock, rng.next_u64());
             machines.insert(
                 node,
@@ -311,8 +315,9 @@ impl Fleet {
             .collect()
     }
 
-    /// Powers on a spare machine after its node has been admitted to the cluster.
-    pub fn admit(&self, node: NodeId) {
+    /// Powers on a spare machine after its node has been admitted to the cluster with the id `cluster_id`.
+    pub fn admit(&self, node: NodeId, cluster_id: Option<[u8; 32]>) {
+        self.with(node, |machine| machine.keyring.bind(cluster_id));
         self.power_on(node, SPARE);
     }
 
@@ -620,6 +625,18 @@ impl Fleet {
     pub fn event(&self, node: Option<NodeId>, kind: &'static str, fields: &[(&'static str, Field<'_>)]) {
         self.inner.trace.event(self.inner.clock.real(), node, kind, fields);
     }
+}
+
+/// Returns the disk of an initial member, as `nethical init` prepares it.
+fn initialized_disk(members: &[RingNode]) -> MemoryDisk {
+    let disk = MemoryDisk::new();
+    let written = async {
+        let file = disk.open(initial_members::FILE, true).await?;
+        file.write_and_sync(0, initial_members::encode(members).into()).await?;
+        disk.sync_dir("").await
+    };
+    written.now_or_never().expect("a disk without latency responds immediately").expect("a disk without faults");
+    disk
 }
 
 fn set_latency(disk: &MemoryDisk, spec: &FleetSpec, clock: &SimClock, seed: u64) {

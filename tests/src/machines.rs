@@ -40,7 +40,9 @@ fn use_reserved_ports(config: &Path) {
     let mut text = std::fs::read_to_string(config).expect("the node's configuration");
     for (default, reserved) in DEFAULT_PORTS.into_iter().zip(reserved_ports()) {
         for offset in 0..NODES_PER_HOST_MAX {
-            text = text.replace(&format!(":{}\"", default + offset), &format!(":{}\"", reserved + offset));
+            for end in ['"', ','] {
+                text = text.replace(&format!(":{}{end}", default + offset), &format!(":{}{end}", reserved + offset));
+            }
         }
     }
     std::fs::write(config, text).expect("the configuration is writable");

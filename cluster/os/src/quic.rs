@@ -93,8 +93,6 @@ pub struct QuicOptions {
     /// The socket on which this node listens, the resolver for peer addresses and the TLS crypto
     /// provider.
     pub stack: NetworkStack,
-    /// The initial cluster members and their addresses, as in [`Transport::set_members`].
-    pub peers: BTreeMap<NodeId, String>,
     /// This node's certificate, followed by any intermediate certificates. It must be issued for
     /// the DNS name `node-<id>.nethical`.
     pub certificate_chain: Vec<CertificateDer<'static>>,
@@ -136,10 +134,10 @@ pub struct QuicPeerTransport {
 }
 
 impl QuicPeerTransport {
-    /// Takes ownership of the socket and starts connecting to the peers. Incoming connections wait
-    /// until [`Transport::serve`] is called.
+    /// Takes ownership of the socket. The transport has no peers until [`Transport::set_members`] is
+    /// called, and incoming connections wait until [`Transport::serve`] is called.
     pub fn bind(scope: Scope, clock: Arc<dyn Clock>, options: QuicOptions) -> Result<Arc<Self>, QuicError> {
-        let QuicOptions { node, keyring_id, stack, peers, certificate_chain, key, ca, queue } = options;
+        let QuicOptions { node, keyring_id, stack, certificate_chain, key, ca, queue } = options;
         check_name(node, &certificate_chain)?;
         let secret = transport::reset_secret(&key);
         let greeting_client = tls::greeting_config(
@@ -170,10 +168,7 @@ impl QuicPeerTransport {
             duplicate: watch::Sender::default(),
             foreign: watch::Sender::default(),
         });
-        let transport =
-            Arc::new(Self { local, certificates, bounds: queue, peers: RwLock::default(), service: OnceLock::new() });
-        transport.set_members(&peers);
-        Ok(transport)
+        Ok(Arc::new(Self { local, certificates, bounds: queue, peers: RwLock::default(), service: OnceLock::new() }))
     }
 
     /// Requires the [`key_fingerprint`] of `node` to be `fingerprint` on all new connections, and

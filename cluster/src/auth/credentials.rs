@@ -95,6 +95,9 @@ pub fn list(auth: &Auth, tenant: Option<&str>) -> KeyList {
 pub async fn create(auth: Arc<Auth>, caller: Arc<Caller>, spec: KeySpec) -> Result<NewKey, Problem> {
     let KeySpec { name, role, tenant, agents, groups, home, ttl_s, certificate, regions } = spec;
     check_may_assign(&auth.rules.view(), &caller, &groups)?;
+    if role == Role::Join {
+        auth.control.options.check_may_grow()?;
+    }
     let (id, key) = fresh(&auth, role);
     let (mark, key) = match certificate {
         Some(name) => (CredentialMatch::Certificate(name), None),

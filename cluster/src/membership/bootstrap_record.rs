@@ -4,10 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join, join_all};
+use futures::future::{join_all, join3};
 
-use crate::membership::messages::BootstrapRequestV1;
+use nethical_protocol::ids::NodeId;
+
+use crate::membership::messages::{BootstrapRequestV1, BootstrapResponseV1};
 use crate::membership::{Membership, first_homes};
+use crate::replicas::leaders::known_peers;
 use crate::runtime::bootstrap::{self, BootstrapRecordV1, Refusal};
 
 /// Timeout for fetching the bootstrap record from a peer.
@@ -31,8 +34,8 @@ pub async fn learn(membership: Arc<Membership>) {
             Ok(found) => found,
             Err(refusal) => return drop(membership.refusal.send_replace(Some(refusal))),
         };
-        if let Some(record) = found {
-            match membership.learn(record).await {
+        if let Some(response) = found {
+            match membership.learn(response).await {
                 Ok(()) => return,
                 Err(Refusal::Disk(why)) => {
                     tracing::error!(why, "failed to save the cluster's bootstrap record to disk; retrying");
@@ -53,7 +56,15 @@ pub async fn remember(membership: Arc<Membership>) {
     // node that started with another cluster's data directory would write the wrong id to a new
     // keyring.
     membership.topology.current().await;
-    join(confirm_record(&membership), store_cluster_id(&membership)).await;
+    join3(end_permission(&membership), confirm_record(&membership), store_cluster_id(&membership)).await;
+}
+
+/// Deletes the permission to create the cluster, retrying until it succeeds.
+async fn end_permission(membership: &Membership) {
+    while let Err(error) = membership.end_permission_to_create().await {
+        tracing::warn!(%error, "failed to delete the list of initial members; retrying");
+        membership.env.clock.sleep(Duration::from_secs(5)).await;
+    }
 }
 
 /// Writes the second copy of the bootstrap record, retrying until it succeeds.
@@ -90,27 +101,30 @@ async fn store_cluster_id(membership: &Membership) {
 
 /// Returns a peer's bootstrap record. If no peer sends one and this node may create the cluster,
 /// returns the record from the restored backup, or a new record with a random cluster id.
-async fn find_bootstrap(membership: &Membership) -> Result<Option<BootstrapRecordV1>, Refusal> {
-    let known = ask_bootstrap(membership).await;
-    if known.is_some() || !first_homes::may_create(membership) {
-        return Ok(known);
+async fn find_bootstrap(membership: &Membership) -> Result<Option<BootstrapResponseV1>, Refusal> {
+    if let Some(known) = ask_bootstrap(membership).await {
+        return Ok(Some(known));
     }
+    let Some(members) = first_homes::pending_members(membership) else { return Ok(None) };
+    let created = |record| BootstrapResponseV1 { record, is_new_cluster: true };
     if membership.options.restored.is_some() {
-        return Ok(membership.replicas.backup.restored_record.get().cloned());
+        return Ok(membership.replicas.backup.restored_record.get().cloned().map(created));
     }
 
-    let Some(topology) = first_homes::plan(membership).await? else { return Ok(None) };
+    let Some(topology) = first_homes::plan(membership, &members).await? else { return Ok(None) };
     let mut cluster_id = [0; 32];
     membership.env.scope.fill(&mut cluster_id);
-    Ok(Some(BootstrapRecordV1::of(&membership.options, topology, cluster_id)))
+    Ok(Some(created(BootstrapRecordV1::of(&membership.options, topology, cluster_id))))
 }
 
-async fn ask_bootstrap(membership: &Membership) -> Option<BootstrapRecordV1> {
-    let peers = membership.topology.peers();
+/// Asks all peers for the record. Prefers the response of a peer whose cluster is already running.
+async fn ask_bootstrap(membership: &Membership) -> Option<BootstrapResponseV1> {
+    let peers: Vec<NodeId> = known_peers(&membership.replicas).into_iter().collect();
     let asked = peers.iter().map(|peer| membership.rpc.call(*peer, &BootstrapRequestV1 {}, RECORD_TIMEOUT));
     let responses = join_all(asked).await;
 
     let responders = peers.iter().zip(&responses).filter(|(_, response)| response.is_ok());
     *membership.bootstrap_responders.lock() = responders.map(|(peer, _)| *peer).collect();
-    responses.into_iter().find_map(|response| response.ok().flatten().flatten())
+    let records = responses.into_iter().filter_map(|response| response.ok().flatten().flatten());
+    records.min_by_key(|response| response.is_new_cluster)
 }

@@ -110,11 +110,7 @@ impl Membership {
         if !is_blocked || probe::planted("blocked-inbound-not-detected") {
             return Ok("no problem detected".to_owned());
         }
-        let topology = self.topology.now();
-        let configured = self.options.addresses.iter().find(|(node, _)| *node == self.options.node);
-        let published = topology.member(self.options.node).map(|member| &member.addresses);
-        let addresses = configured.map(|(_, addresses)| addresses).or(published);
-        let address = addresses.map_or("its address", |addresses| &addresses.peer);
+        let address = &self.options.addresses.peer;
         Err(format!(
             "this node reaches other nodes, but they cannot connect to it at {address}: check that this is its \
              address, and that firewalls allow incoming UDP traffic"

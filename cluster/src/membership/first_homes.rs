@@ -1,8 +1,10 @@
 //! Plans the initial topology of a cluster. This runs on the *creator*, which is the initial member
-//! with the lowest id among those that have the setting `cluster.bootstrap`.
+//! with the lowest id.
 //!
-//! The creator proceeds only if every initial member responds and none has a cluster id. A cluster
-//! is therefore not created again as long as one of these nodes still belongs to it.
+//! The creator proceeds only if every initial member responds, has the
+//! [permission](crate::runtime::initial_members) to create the cluster, and has no cluster id. No seed may
+//! have a cluster id either. Unused copies of the initial members' directories therefore do not create the
+//! cluster again while one of the seeds belongs to it.
 //!
 //! Each initial member knows only the settings for its own region's home, and its own round-trip
 //! times. The creator collects both from all members before any partition is created. This ensures
@@ -12,18 +14,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 
 use nethical_protocol::ids::NodeId;
+use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::home::HomeSpec;
 use nethical_protocol::topology::{RoundTrips, Topology};
 
-use crate::membership::Membership;
 use crate::membership::clock_probes::probe_all;
 use crate::membership::messages::{SettingsRequestV1, SettingsResponseV1};
 use crate::membership::round_trips::SAMPLES_MIN;
+use crate::membership::{Membership, seeds};
 use crate::runtime::bootstrap::Refusal;
-use crate::runtime::topology;
 
 /// Timeout for a member's response, including the time that it takes to probe its peers.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -35,17 +37,17 @@ impl SettingsRequestV1 {
         }
         let round_trips_ms = membership.round_trips.by_region(&membership.topology.now(), membership.options.node);
         let home = membership.options.home.clone();
-        let may_create = may_create(&membership);
+        let addresses = membership.options.addresses.clone();
         let key_fingerprint = membership.options.key_fingerprint.clone();
         let release = membership.options.release.clone();
-        let settings = SettingsResponseV1 { home, round_trips_ms, may_create, key_fingerprint, release };
-        membership.cluster_id.get().is_none().then_some(settings)
+        let settings = SettingsResponseV1 { home, round_trips_ms, addresses, key_fingerprint, release };
+        pending_members(&membership).map(|_| settings)
     }
 }
 
-/// Returns `true` if this node is allowed to create a cluster, and does not belong to one.
-pub(super) fn may_create(membership: &Membership) -> bool {
-    membership.options.bootstrap && !membership.options.joins && membership.cluster_id.get().is_none()
+/// Returns the initial members if this node may create a cluster, and does not belong to one yet.
+pub(super) fn pending_members(membership: &Membership) -> Option<Vec<RingNode>> {
+    membership.initial_members.lock().clone().filter(|_| membership.cluster_id.get().is_none())
 }
 
 async fn settings_of(membership: &Membership, node: NodeId) -> Option<(NodeId, SettingsResponseV1)> {
@@ -60,19 +62,17 @@ async fn settings_of_all(membership: &Membership, nodes: &[NodeId]) -> Option<BT
     join_all(calls).await.into_iter().collect()
 }
 
-/// Plans the topology for the bootstrap record. Returns `None` if another node is the creator, or
-/// if any initial member does not respond or already has a cluster id.
+/// Plans the topology for the bootstrap record. Returns `None` if another node is the creator, if
+/// any of the initial `members` is not ready to create the cluster, or if a seed belongs to a cluster.
 ///
 /// # Errors
 /// Fails if the members' home settings contradict each other or cannot be satisfied.
-pub(super) async fn plan(membership: &Membership) -> Result<Option<Topology>, Refusal> {
-    let initial = topology::of_options(&membership.options);
-    let nodes: Vec<NodeId> = initial.members.iter().map(|member| member.node).collect();
-    let lower = nodes.partition_point(|node| *node < membership.options.node);
-    for node in &nodes[..lower] {
-        if settings_of(membership, *node).await.is_none_or(|(_, settings)| settings.may_create) {
-            return Ok(None);
-        }
+pub(super) async fn plan(membership: &Membership, members: &[RingNode]) -> Result<Option<Topology>, Refusal> {
+    let nodes: Vec<NodeId> = members.iter().map(|member| member.node).collect();
+    // A node that is not an initial member proves that the cluster exists, even if it stops responding.
+    let has_met_later_node = membership.replicas.address_book.learned_nodes().iter().any(|node| !nodes.contains(node));
+    if nodes.first() != Some(&membership.options.node) || has_met_later_node {
+        return Ok(None);
     }
 
     // The first round shows that all members are running, so that the second round measures the
@@ -80,7 +80,10 @@ pub(super) async fn plan(membership: &Membership) -> Result<Option<Topology>, Re
     if settings_of_all(membership, &nodes).await.is_none() {
         return Ok(None);
     }
-    let Some(answers) = settings_of_all(membership, &nodes).await else { return Ok(None) };
+    let (answers, has_found_cluster) = join(settings_of_all(membership, &nodes), seeds::greet_all(membership)).await;
+    let Some(answers) = answers.filter(|_| !has_found_cluster) else { return Ok(None) };
+
+    let initial = Topology::initial(members, membership.options.replicas);
     let refused = |why| Refusal::Differs(format!("the cluster cannot be bootstrapped: {why}"));
     combine(initial, answers, membership.options.partitions).map(Some).map_err(refused)
 }
@@ -92,6 +95,7 @@ fn combine(
 ) -> Result<Topology, String> {
     for member in &mut initial.members {
         member.key_fingerprint = answers.get(&member.node).map(|own| own.key_fingerprint.clone()).unwrap_or_default();
+        member.addresses = answers.get(&member.node).map(|own| own.addresses.clone()).unwrap_or_default();
         member.release = answers.get(&member.node).map(|own| own.release.clone());
     }
     initial.version = answers.values().map(|own| own.release.versions.newest).min().unwrap_or_default();
@@ -117,8 +121,6 @@ fn combine(
 
 #[cfg(test)]
 mod tests {
-    use nethical_protocol::ring::RingNode;
-
     use super::*;
 
     #[test]
@@ -133,7 +135,7 @@ mod tests {
                     SettingsResponseV1 {
                         home,
                         round_trips_ms: BTreeMap::new(),
-                        may_create: true,
+                        addresses: Default::default(),
                         key_fingerprint: String::new(),
                         release: Default::default(),
                     },

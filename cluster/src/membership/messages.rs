@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::topology::Addresses;
 use nethical_protocol::topology::home::HomeSpec;
 use nethical_protocol::version::Release;
 
+use crate::runtime::bootstrap::BootstrapRecordV1;
 use crate::runtime::message::message;
 use crate::runtime::peers::NodeHealthV1;
 
@@ -147,11 +149,41 @@ message! {
         pub broken_links: Vec<NodeId>,
     }
 
+    /// Introduces the sender to the node at a seed address, or at the address of an unreachable member.
+    struct GreetingRequestV1 {
+        /// The sender's peer address.
+        pub address: String,
+        /// The sender's cluster id, if it has one.
+        pub cluster_id: Option<[u8; 32]>,
+        /// Id of the sender's current master key.
+        pub key_id: u32,
+    }
+
+    /// Response to a greeting.
+    struct GreetingResponseV1 {
+        /// The responder's cluster id, if it has one.
+        pub cluster_id: Option<[u8; 32]>,
+        /// Proves that the responder has the sender's master key. `None` if it lacks that key, or does not
+        /// list the sender as a member.
+        pub proof: Option<[u8; 32]>,
+        /// The peer addresses of the responder and of the members that it reaches. Empty if the responder
+        /// does not list the sender as a member.
+        pub addresses: Vec<(NodeId, String)>,
+    }
+
     /// Requests the bootstrap record.
     struct BootstrapRequestV1 {}
 
+    /// The bootstrap record of the responder's cluster.
+    struct BootstrapResponseV1 {
+        /// The record.
+        pub record: BootstrapRecordV1,
+        /// Whether the responder is an initial member that has not seen the control group running yet.
+        pub is_new_cluster: bool,
+    }
+
     /// Requests the settings that an initial member contributes to the bootstrap record. A node
-    /// that already has a cluster id sends an empty response.
+    /// that already has a cluster id, or may not create a cluster, sends an empty response.
     struct SettingsRequestV1 {}
 
     /// The settings that an initial member contributes to the bootstrap record.
@@ -160,8 +192,8 @@ message! {
         pub home: HomeSpec,
         /// Round-trip time from the member to each other region, in milliseconds.
         pub round_trips_ms: BTreeMap<String, u32>,
-        /// Whether the member's configuration allows it to create the cluster.
-        pub may_create: bool,
+        /// The member's addresses.
+        pub addresses: Addresses,
         /// Fingerprint of the member's public key.
         #[serde(default)]
         pub key_fingerprint: String,

@@ -58,9 +58,10 @@ pub struct Admitted {
 ///
 /// # Errors
 /// Returns `unauthenticated` if the token is unknown, revoked or expired, `forbidden` if it does not
-/// allow the region, and `invalid-change` if the request conflicts with a member. Other errors are
-/// temporary.
+/// allow the region, and `invalid-change` if the request conflicts with a member or this node is
+/// standalone. Other errors are temporary.
 pub async fn admit(membership: &Arc<Membership>, request: &JoinRequest) -> Result<Admitted, Problem> {
+    membership.options.check_may_grow()?;
     for _ in 0..ATTEMPTS {
         // The first check keeps unauthenticated requests from reaching the control group. The second
         // one sees every revocation that was committed before the node's admission.

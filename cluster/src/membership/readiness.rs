@@ -76,7 +76,6 @@ impl Membership {
     /// contains the cluster's id and initial members.
     pub(crate) fn check_bootstrap(&self) -> Result<String, String> {
         let state = self.topology.now().member(self.options.node).map(|member| member.state);
-        let peers = self.topology.peers();
         let present = self.env.directory.present();
         let record = self.topology.bootstrap_record();
         if record.is_none() && self.cluster_id.get().is_none() {
@@ -88,28 +87,29 @@ impl Membership {
                 cluster"
                 .to_owned()),
             Some(_) => Ok(format!("epoch {}", self.topology.now().epoch)),
-            None if !peers.is_empty() && !peers.iter().any(|peer| present.contains(peer)) => {
-                Err("this node has no bootstrap record yet, and no node in [[peers]] accepts its connections. If the \
-                    peers report that this node is not a member, then it belongs to another cluster, or was removed \
-                    because it did not start within a day of joining. If the peers have left the cluster, list the current members in [[peers]] and set \
-                    cluster.joined"
-                    .to_owned())
-            }
-            None => Err(match peers.iter().find(|peer| !present.contains(peer)) {
-                Some(absent) => format!(
-                    "this node has no bootstrap record yet, and node {absent} is unreachable: all initial nodes must \
-                     be running when a cluster first starts"
-                ),
-                None if self.cluster_id.get().is_some() => {
-                    "this node belongs to an existing cluster, but has lost its bootstrap record: set cluster.joined, \
-                     and list the current members in [[peers]], or restore the cluster if it has no other node"
-                        .to_owned()
-                }
-                None => "this node has no bootstrap record yet. A new cluster needs cluster.bootstrap on an initial \
-                    node. If this node has lost its disk, set cluster.joined, and list the current members in [[peers]]"
-                    .to_owned(),
-            }),
+            None => Err(self.explain_missing_record(&present)),
         }
+    }
+
+    /// Explains why this node has no bootstrap record, and what to do. `present` lists the nodes in contact.
+    fn explain_missing_record(&self, present: &[NodeId]) -> String {
+        let initial_members = self.initial_members.lock().clone();
+        let absent = initial_members.iter().flatten().find(|member| !present.contains(&member.node));
+        let advice = match (&initial_members, absent) {
+            (_, Some(absent)) => format!(
+                "node {} is unreachable: all initial nodes must be running when a cluster first starts",
+                absent.node
+            ),
+            (Some(_), None) => {
+                "the cluster is created once every initial node runs with its data directory from `nethical init`"
+                    .to_owned()
+            }
+            (None, None) => "it is looking for its cluster, because a node with an empty data directory never creates \
+                one. Check that join.address lists a running member. If the cluster is new, copy this node's data \
+                directory from `nethical init` again. If no node has its data any more, restore a backup"
+                .to_owned(),
+        };
+        format!("this node has no bootstrap record yet, and {advice}{}", self.seeds.describe_failures())
     }
 
     /// Compares this node's clock with the clocks of the control group's voters.

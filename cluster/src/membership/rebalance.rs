@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use nethical_env::timeout;
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::topology::{Addresses, Change, MemberState, Topology};
+use nethical_protocol::topology::{Change, MemberState, Topology};
 use nethical_protocol::{probe, sometimes};
 
 use crate::control::change::{change, propose_as_leader, topology_of};
@@ -179,13 +179,12 @@ async fn report_region(membership: &Arc<Membership>) {
 async fn report(membership: &Arc<Membership>) {
     let topology = membership.topology.now();
     let options = &membership.options;
-    let Some(member) = topology.member(options.node).filter(|_| topology.epoch > 0) else { return };
-    let own = options.addresses.iter().find(|(node, _)| *node == options.node);
-    let Some((node, addresses)) = own.filter(|(_, addresses)| *addresses != Addresses::default()) else { return };
+    let Some(member) = topology.member(options.node).filter(|_| !topology.homes.is_empty()) else { return };
+    let addresses = &options.addresses;
     if member.state == MemberState::Left || (member.state != MemberState::Joining && member.addresses == *addresses) {
         return;
     }
-    let announced = Change::Announced { node: *node, addresses: addresses.clone() };
+    let announced = Change::Announced { node: options.node, addresses: addresses.clone() };
     if let Err(problem) = change(&membership.control, ChangeRulesV1::Topology(announced)).await {
         tracing::debug!(%problem, "failed to announce this node's addresses; retrying");
     }

@@ -8,7 +8,7 @@ use nethical_raft::group::{Group, Progress};
 
 use crate::audit::signing;
 use crate::membership::placements::does_write_stall;
-use crate::membership::{Membership, local_settings};
+use crate::membership::{Membership, local_settings, seeds};
 use crate::runtime::report::{GroupReportV1, NodeReportV1, ReportRequestV1};
 
 /// Maximum time that a report waits for its test write. Together with a long round trip, this is
@@ -47,7 +47,7 @@ impl ReportRequestV1 {
             ready: membership.is_ready(),
             health: membership.own_health(),
             is_test_write_pending,
-            warnings: warnings.into_iter().flatten().chain(mismatches).collect(),
+            warnings: warnings.into_iter().flatten().chain(mismatches).chain(seeds::warnings(&membership)).collect(),
             settings: local_settings::of(&membership.options),
             outages: membership.outages(),
             detector: membership.context.detector.status(),

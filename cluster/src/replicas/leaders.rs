@@ -172,15 +172,12 @@ pub(crate) fn update_control_hint(replicas: &LocalReplicas, asked: Option<NodeId
     *replicas.control_hint.lock() = hint.filter(|_| rng[0] >= 64).or(any);
 }
 
-/// Returns the other nodes in the topology.
+/// Returns the other nodes in the topology, and those that this node has found through its seeds.
 ///
-/// If this node knows only the cluster's initial topology, the result also includes the peers from
-/// the node's configuration. The initial topology alone may name no usable peer: all initial
-/// members may have left since then, or this node may have been the only initial member.
+/// A node without a saved topology starts from the cluster's initial topology, which may name no usable
+/// peer: all initial members may have left since then, or this node may have been the only one.
 pub(crate) fn known_peers(replicas: &LocalReplicas) -> BTreeSet<NodeId> {
-    let is_initial = replicas.topology.now().epoch == 0;
-    let configured = replicas.options.nodes.iter().map(|member| member.node).filter(|_| is_initial);
-    configured.filter(|node| *node != replicas.options.node).chain(replicas.topology.peers()).collect()
+    replicas.address_book.learned_nodes().into_iter().chain(replicas.topology.peers()).collect()
 }
 
 /// Returns the other nodes that may lead the control group or know its leader. Nodes with a control

@@ -488,16 +488,12 @@ fn obstacle(exists: bool, survey: &Survey, view: &View) -> Blocked {
         Blocked::NoLeader
     } else if !exists && view.may_bootstrap() {
         Blocked::PeersNotReady
-    } else if view.joins && !view.is_current {
+    } else if !view.is_current {
         Blocked::TopologyOutdated
-    } else if !exists && !view.was_member {
-        Blocked::BootstrapDisabled
-    } else if !view.is_only_copy {
-        Blocked::MustRejoin
-    } else if view.is_current {
+    } else if view.is_only_copy {
         Blocked::OnlyCopyLost
     } else {
-        Blocked::TopologyOutdated
+        Blocked::NoLeader
     }
 }
 

@@ -3,24 +3,21 @@
 //!
 //! One initial member creates the record, and the other nodes copy it before they start any Raft
 //! group. Every node keeps a copy in its data directory, so that it can reject a wrong configuration
-//! before starting anything. Member addresses are not part of the record, because they can change.
+//! before starting anything.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
 use nethical_audit::keys::Keyring;
 use nethical_env::Disk;
-use nethical_protocol::ids::NodeId;
-use nethical_protocol::ring::RingNode;
 use nethical_protocol::sometimes;
 use nethical_protocol::topology::Topology;
 
 use crate::runtime::identity::{Identity, short};
 use crate::runtime::message::message;
 use crate::runtime::options::Options;
-use crate::runtime::saved_version;
 use crate::runtime::state_file::{StateFile, UnsupportedFormat};
+use crate::runtime::{initial_members, saved_version};
 
 const FILE: StateFile = StateFile { name: "bootstrap", kind: 108 };
 /// A second copy, written once the node has reached the control group. See [`confirm`].
@@ -40,8 +37,7 @@ message! {
 
 impl BootstrapRecordV1 {
     /// Creates the record from a node's options and the planned topology.
-    pub fn of(options: &Options, mut topology: Topology, cluster_id: [u8; 32]) -> Self {
-        topology.members.iter_mut().for_each(|member| member.addresses = Default::default());
+    pub fn of(options: &Options, topology: Topology, cluster_id: [u8; 32]) -> Self {
         Self { cluster: options.cluster.clone(), topology, cluster_id }
     }
 }
@@ -93,7 +89,34 @@ pub async fn fit(disk: &dyn Disk, options: &Options) -> Result<Option<BootstrapR
         }
     }
     refuse(&differences)?;
+
+    if record.is_none()
+        && let Some(members) = initial_members::read(disk).await?
+        && !members.contains(&options.own())
+    {
+        return Err(Refusal::Differs(format!(
+            "the configuration is for node {} in {}, which {} in the data directory does not list; use the id, \
+             region and zone that `nethical init` assigned",
+            options.node,
+            options.own().place(),
+            initial_members::FILE
+        )));
+    }
     Ok(record)
+}
+
+/// Fails if a node without seeds has other members in its `topology`. Such a node could not find them
+/// after their addresses have changed, and might create another cluster after losing its disk.
+pub fn check_seeds(topology: &Topology, options: &Options) -> Result<(), Refusal> {
+    let has_peers = topology.active().any(|member| member.node != options.node);
+    if has_peers && options.seeds.is_empty() {
+        return Err(Refusal::Differs(
+            "this node's cluster has other members, but join.address ($NETHICAL_JOIN_ADDRESS) is not set; set it \
+             to the addresses of several members, and use the same value on every node"
+                .to_owned(),
+        ));
+    }
+    Ok(())
 }
 
 /// Returns the cluster id stored in the node's keyring or data directory, if there is one. Fails if
@@ -142,34 +165,12 @@ pub fn differences(record: &BootstrapRecordV1, options: &Options) -> Vec<String>
     if let Some(restored) = options.restored.filter(|restored| *restored != record.cluster_id) {
         found.push(changed("cluster.restored", short(&restored), short(&record.cluster_id)));
     }
-    if options.joins {
-        // Skip the remaining checks for a node that joined later. Its configuration lists the
-        // members at the time of its admission, which may differ from the initial members.
-        return found;
-    }
     if record.topology.replicas != options.replicas as u32 {
         found.push(changed("cluster.replicas", options.replicas, record.topology.replicas));
     }
-    let places = |nodes: &[RingNode]| -> BTreeMap<NodeId, String> {
-        nodes.iter().map(|node| (node.node, node.place())).collect()
-    };
-    let initial_members = places(&record.topology.ring());
-    let members = places(&options.nodes);
-    for (node, region) in &members {
-        match initial_members.get(node) {
-            None => found.push(format!(
-                "node {node} ({region}) is in the configuration, but was not a member when the cluster was bootstrapped"
-            )),
-            Some(former) if former != region => {
-                found.push(changed(&format!("the location of node {node}"), region, former));
-            }
-            Some(_) => {}
-        }
-    }
-    for (node, region) in initial_members.iter().filter(|(node, _)| !members.contains_key(node)) {
-        found.push(format!(
-            "node {node} ({region}) was a member when the cluster was bootstrapped, but is not in the configuration"
-        ));
+    let own = options.own();
+    if let Some(former) = record.topology.ring().into_iter().find(|former| former.node == own.node && *former != own) {
+        found.push(changed(&format!("the location of node {}", own.node), own.place(), former.place()));
     }
     found
 }

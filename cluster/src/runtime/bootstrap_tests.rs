@@ -11,28 +11,28 @@ use nethical_raft::group::Timing;
 use super::*;
 use crate::runtime::options::Options;
 
-const REGIONS: [&str; 6] = ["us-east-1", "eu-west-1", "ap-south-1", "us-west-2", "ca-central-1", "sa-east-1"];
+const REGIONS: [&str; 3] = ["us-east-1", "eu-west-1", "ap-south-1"];
 
 fn node(id: u64) -> RingNode {
     RingNode::in_region(NodeId(id), REGIONS[id as usize - 1])
 }
 
-fn options(nodes: impl IntoIterator<Item = u64>) -> Options {
+fn options() -> Options {
     Options {
         cluster: "zoo".to_owned(),
         public_url: String::new(),
         node: NodeId(1),
         pid: 0,
-        nodes: nodes.into_iter().map(node).collect(),
-        addresses: Vec::new(),
-        joins: false,
+        region: node(1).region,
+        zone: String::new(),
+        addresses: Default::default(),
+        seeds: Vec::new(),
         partitions: None,
         home: Default::default(),
         replace_after_s: 0,
         revocation_extension_s: 0,
         replicas: 3,
         timing: Timing::default(),
-        bootstrap: true,
         open_tenants: false,
         admin_token: None,
         key_fingerprint: String::new(),
@@ -50,7 +50,7 @@ fn options(nodes: impl IntoIterator<Item = u64>) -> Options {
 }
 
 fn record() -> BootstrapRecordV1 {
-    BootstrapRecordV1::of(&options(1..=3), Topology::initial(&options(1..=3).nodes, 3), [1; 32])
+    BootstrapRecordV1::of(&options(), Topology::initial(&[1, 2, 3].map(node), 3), [1; 32])
 }
 
 fn keyring(cluster_id: u8) -> Keyring {
@@ -76,28 +76,20 @@ async fn told(options: Options) -> String {
 
 #[tokio::test]
 async fn every_difference_is_refused_and_named() {
-    assert_eq!(told(options(1..=3)).await, "");
+    assert_eq!(told(options()).await, "");
     let other = |change: fn(&mut Options)| {
-        let mut options = options(1..=3);
+        let mut options = options();
         change(&mut options);
         options
     };
     let cases = [
         (
-            options(1..=4),
-            "node 4 (us-west-2) is in the configuration, but was not a member when the cluster was bootstrapped",
-        ),
-        (
-            options(1..=2),
-            "node 3 (ap-south-1) was a member when the cluster was bootstrapped, but is not in the configuration",
-        ),
-        (
-            other(|options| options.nodes[1].region = "eu-central-1".to_owned()),
-            "the location of node 2 is eu-central-1 in the configuration, but was eu-west-1 \
+            other(|options| options.region = "eu-central-1".to_owned()),
+            "the location of node 1 is eu-central-1 in the configuration, but was us-east-1 \
              when the cluster was bootstrapped",
         ),
         (
-            other(|options| options.nodes[0].zone = "a".to_owned()),
+            other(|options| options.zone = "a".to_owned()),
             "the location of node 1 is us-east-1/a in the configuration, but was us-east-1 \
              when the cluster was bootstrapped",
         ),
@@ -110,8 +102,8 @@ async fn every_difference_is_refused_and_named() {
             "cluster.name is farm in the configuration, but was zoo when the cluster was bootstrapped",
         ),
         (
-            other(|options| options.node = NodeId(2)),
-            "node.id is 2 in the configuration, but the data belongs to node 1",
+            other(|options| options.node = NodeId(4)),
+            "node.id is 4 in the configuration, but the data belongs to node 1",
         ),
     ];
     for (options, words) in cases {
@@ -122,26 +114,42 @@ async fn every_difference_is_refused_and_named() {
 }
 
 #[tokio::test]
-async fn a_joining_node_may_list_different_members_but_not_a_different_cluster() {
-    let joins = || Options { joins: true, replicas: 5, ..options([1, 5]) };
-    assert_eq!(told(joins()).await, "");
-    assert!(told(Options { cluster: "farm".to_owned(), ..joins() }).await.starts_with("cluster.name is farm"));
+async fn all_differences_are_reported_together() {
+    let told = told(Options { cluster: "farm".to_owned(), replicas: 5, ..options() }).await;
+    assert!(told.contains("cluster.name is farm") && told.contains("cluster.replicas is 5"), "{told}");
 }
 
 #[tokio::test]
-async fn all_differences_are_reported_together() {
-    let told = told(options([1, 2, 4, 5, 6])).await;
-    for node in 3..=6 {
-        assert!(told.contains(&format!("node {node} ")), "{told}");
-    }
+async fn an_initial_member_must_have_the_location_that_init_assigned() {
+    let disk = MemoryDisk::new();
+    let members = [1, 2].map(node);
+    let file = disk.open(initial_members::FILE, true).await.unwrap();
+    file.write_at(0, Bytes::from(initial_members::encode(&members))).await.unwrap();
+    assert_eq!(initial_members::read(&disk).await.unwrap(), Some(members.to_vec()));
+    assert_eq!(fit(&disk, &options()).await, Ok(None));
+
+    let moved = Options { zone: "b".to_owned(), ..options() };
+    assert!(fit(&disk, &moved).await.unwrap_err().to_string().contains("node 1 in us-east-1/b"));
+
+    initial_members::remove(&disk).await.unwrap();
+    assert_eq!(initial_members::read(&disk).await.unwrap(), None);
+}
+
+#[test]
+fn only_the_sole_member_of_a_cluster_may_run_without_seeds_and_it_admits_no_nodes() {
+    let with_seeds = Options { seeds: vec!["n1:9100".to_owned()], ..options() };
+    assert_eq!(check_seeds(&Topology::initial(&[node(1)], 3), &options()), Ok(()));
+    assert_eq!(check_seeds(&record().topology, &with_seeds), Ok(()));
+    assert!(check_seeds(&record().topology, &options()).is_err());
+    assert!(options().check_may_grow().is_err() && with_seeds.check_may_grow().is_ok());
 }
 
 #[tokio::test]
 async fn a_directory_without_a_bootstrap_record_is_checked_against_its_identity_file() {
     let disk = directory().await;
     disk.remove("state/bootstrap").await.unwrap();
-    assert_eq!(fit(&*disk, &options(1..=4)).await, Ok(None), "the node learns the record when it runs");
-    let renamed = Options { cluster: "farm".to_owned(), node: NodeId(2), ..options(1..=3) };
+    assert_eq!(fit(&*disk, &options()).await, Ok(None), "the node learns the record when it runs");
+    let renamed = Options { cluster: "farm".to_owned(), node: NodeId(2), ..options() };
     let told = fit(&*disk, &renamed).await.unwrap_err().to_string();
     assert!(told.contains("belongs to node 1") && told.contains("was zoo"), "{told}");
 }
@@ -155,7 +163,7 @@ async fn a_corrupt_bootstrap_record_is_treated_as_missing() {
         let mut bad = bytes.to_vec();
         bad[at] ^= 1;
         file.write_at(0, Bytes::from(bad)).await.unwrap();
-        assert_eq!(fit(&*disk, &options(1..=3)).await, Ok(None), "byte {at}");
+        assert_eq!(fit(&*disk, &options()).await, Ok(None), "byte {at}");
     }
 }
 
@@ -166,7 +174,7 @@ async fn a_directory_in_another_format_is_refused_instead_of_treated_as_corrupt(
         let intact = frame::encode(kind, 0, b"another encoding");
         nethical_env::replace(&*disk, "state", name, Bytes::from(intact)).await.unwrap();
 
-        let result = fit(&*disk, &options(1..=3)).await;
+        let result = fit(&*disk, &options()).await;
         assert!(matches!(&result, Err(Refusal::Differs(why)) if why.contains("format version")), "{name}: {result:?}");
     }
 }
@@ -180,7 +188,7 @@ async fn a_confirmed_record_survives_the_corruption_of_either_copy() {
     for name in [FILE.name, CONFIRMED.name] {
         confirm(&*disk, &record()).await.unwrap();
         nethical_env::replace(&*disk, "state", name, Bytes::from_static(b"torn")).await.unwrap();
-        assert_eq!(fit(&*disk, &options(1..=3)).await, Ok(Some(record())), "{name}");
+        assert_eq!(fit(&*disk, &options()).await, Ok(Some(record())), "{name}");
         assert!(is_confirmed(&*disk).await.unwrap(), "{name}");
     }
 }

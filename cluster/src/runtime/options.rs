@@ -4,6 +4,7 @@
 use nethical_audit::note::{KeyKind, VerifierKey};
 use nethical_protocol::control::CredentialMatch;
 use nethical_protocol::detector::DetectorOptions;
+use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::network::Network;
 use nethical_protocol::ring::RingNode;
@@ -29,14 +30,15 @@ pub struct Options {
     pub release: Release,
     /// Process id, shown in the status.
     pub pid: u32,
-    /// The cluster's nodes at bootstrap, including this node, sorted by id. Nodes that were added
-    /// later appear only in the topology.
-    pub nodes: Vec<RingNode>,
-    /// Network addresses of the nodes in `nodes`.
-    pub addresses: Vec<(NodeId, Addresses)>,
-    /// Whether this node joined an existing cluster. If so, `nodes` lists the members at
-    /// the time of its admission, which may differ from the initial members.
-    pub joins: bool,
+    /// Region of this node.
+    pub region: String,
+    /// Availability zone of this node. Empty if unknown.
+    pub zone: String,
+    /// The addresses at which other nodes and clients reach this node.
+    pub addresses: Addresses,
+    /// The peer addresses (`host:port`) at which this node looks for its cluster. A node without seeds is
+    /// *standalone*.
+    pub seeds: Vec<String>,
     /// Total number of partitions at bootstrap, across all homes. `None` means one partition per
     /// node.
     pub partitions: Option<u32>,
@@ -52,8 +54,6 @@ pub struct Options {
     pub replicas: usize,
     /// Raft timers.
     pub timing: Timing,
-    /// Whether this node may bootstrap new Raft groups.
-    pub bootstrap: bool,
     /// Whether an unknown tenant is created automatically on first use, as in development clusters.
     pub open_tenants: bool,
     /// Digest of the admin token in this node's configuration. See [`crate::auth::admin_keys`].
@@ -148,13 +148,27 @@ impl Witness {
 
 impl Options {
     /// Returns this node's configured id, region and zone.
-    pub fn own(&self) -> Option<&RingNode> {
-        self.nodes.iter().find(|node| node.node == self.node)
+    pub fn own(&self) -> RingNode {
+        RingNode { node: self.node, region: self.region.clone(), zone: self.zone.clone() }
     }
 
     /// Returns the region of this node.
     pub fn region(&self) -> &str {
-        self.own().map_or("", |node| node.region.as_str())
+        &self.region
+    }
+
+    /// Checks that other nodes may join through this node.
+    ///
+    /// # Errors
+    /// Returns `invalid-change` if this node is standalone. After the loss of its disk, it would create a new
+    /// cluster next to the nodes that had joined it.
+    pub fn check_may_grow(&self) -> Result<(), Problem> {
+        if self.seeds.is_empty() {
+            let detail = "this node is standalone, so no node can join it; restart it with the addresses of the \
+                cluster's nodes, including its own, in join.address ($NETHICAL_JOIN_ADDRESS)";
+            return Err(Problem::new(Code::InvalidChange, detail));
+        }
+        Ok(())
     }
 }
 

@@ -37,8 +37,8 @@ message! {
         /// Whether the test write for this report was unfinished, so that `health` may not show a
         /// stalled disk yet.
         pub is_test_write_pending: bool,
-        /// Warnings for the operator. Each explains why a replica is not running, or why the node's
-        /// region does not use the home settings that the node is configured with.
+        /// Warnings for the operator. For example, one explains why a replica is not running, or why the
+        /// node's region does not use the home settings that the node is configured with.
         pub warnings: Vec<String>,
         /// The node's settings that should be equal on all nodes, as pairs of configuration key and
         /// value.

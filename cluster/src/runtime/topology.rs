@@ -1,7 +1,6 @@
 //! This node's copy of the cluster topology. The copy never reverts to an older version. It is also
 //! saved in the data directory, so that a restarted node knows its peers and its Raft groups.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
@@ -11,6 +10,7 @@ use nethical_env::Disk;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::probe;
+use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::Topology;
 
 use crate::runtime::bootstrap::BootstrapRecordV1;
@@ -88,20 +88,19 @@ impl TopologyWatch {
     }
 }
 
-/// Returns the topology from the bootstrap record, with member addresses taken from `options`.
-pub fn of_bootstrap(record: &BootstrapRecordV1, options: &Options) -> Topology {
-    with_addresses(record.topology.clone(), options)
-}
-
 /// Returns the placeholder topology that a node uses until it has the bootstrap record. It has no
-/// partitions. If the node is joining an existing cluster, the placeholder lists the members but no
-/// Raft groups at all.
-pub fn of_options(options: &Options) -> Topology {
-    let mut topology = Topology::initial(&options.nodes, options.replicas);
-    if options.joins {
+/// partitions. Unless the node is about to create a cluster with `initial_members`, the placeholder
+/// lists only the node itself, and no Raft groups at all.
+pub fn placeholder(options: &Options, initial_members: Option<&[RingNode]>) -> Topology {
+    let own = [options.own()];
+    let mut topology = Topology::initial(initial_members.unwrap_or(&own), options.replicas);
+    if initial_members.is_none() {
         topology.groups.clear();
     }
-    with_addresses(topology, options)
+    for member in topology.members.iter_mut().filter(|member| member.node == options.node) {
+        member.addresses = options.addresses.clone();
+    }
+    topology
 }
 
 /// Fails with `not-ready` if the topology has no partitions yet, as is the case after a node starts
@@ -111,14 +110,6 @@ pub fn check_joined(topology: &Topology) -> Result<(), Problem> {
         true => Err(Problem::new(Code::NotReady, "this node has not joined its cluster yet").retry_after_ms(500)),
         false => Ok(()),
     }
-}
-
-fn with_addresses(mut topology: Topology, options: &Options) -> Topology {
-    let known: BTreeMap<NodeId, _> = options.addresses.iter().cloned().collect();
-    for member in &mut topology.members {
-        member.addresses = known.get(&member.node).cloned().unwrap_or_default();
-    }
-    topology
 }
 
 /// Reads the topology saved in the data directory. A corrupt file is treated as missing.
@@ -148,6 +139,12 @@ impl TopologyWatch {
         self.bootstrap_record.borrow().clone()
     }
 
+    /// Returns `true` if this node has the bootstrap record and [is current](Self::is_current), so that
+    /// its topology lists all members.
+    pub fn is_complete(&self) -> bool {
+        self.is_current() && self.bootstrap_record.borrow().is_some()
+    }
+
     /// Waits until the bootstrap record is known and matches the configuration. Never returns if it
     /// does not match.
     pub async fn bootstrapped(&self) {
@@ -157,8 +154,8 @@ impl TopologyWatch {
 
     /// Stores a bootstrap record that has been checked against the configuration, and adopts its
     /// topology unless a newer one is known.
-    pub fn set_bootstrap_record(&self, record: BootstrapRecordV1, options: &Options) {
-        self.learn(&of_bootstrap(&record, options));
+    pub fn set_bootstrap_record(&self, record: BootstrapRecordV1) {
+        self.learn(&record.topology);
         self.bootstrap_record.send_replace(Some(Arc::new(record)));
     }
 
@@ -246,7 +243,6 @@ mod tests {
     use bytes::Bytes;
 
     use nethical_fakes::MemoryDisk;
-    use nethical_protocol::ring::RingNode;
     use nethical_protocol::topology::home::HomeSpec;
 
     use super::*;

@@ -49,6 +49,7 @@ fn read_as_everything(bytes: &[u8]) {
         crate::quota::charge::ChargeRequestV1,
         crate::runtime::relay::RelayRequestV1, crate::runtime::relay::RelayedRequestV1,
         crate::runtime::relay::RelayResponseV1,
+        crate::membership::messages::GreetingRequestV1, crate::membership::messages::GreetingResponseV1,
         crate::membership::messages::ProbeRequestV1, crate::membership::messages::ProbeResponseV1,
         SearchRequestV1, PublishedRequestV1, CoverRequestV1, CosignRequestV1, OpenBodiesRequestV1, KekRequestV1, SeedsRequestV1,
         ReplicasRequestV1, SegmentRequestV1, SegmentPartRequestV1, DryRunRequestV1, RefusalsRequestV1, BansV1, AgentsLeftRequestV1, BootstrapRecordV1,

@@ -17,7 +17,8 @@ use nethical_raft::codec;
 use nethical_raft::log_store::is_blank;
 
 use crate::control::messages::KIND_NUDGE;
-use crate::membership::messages::{BootstrapRequestV1, TopologyRequestV1};
+use crate::membership::Membership;
+use crate::membership::messages::{BootstrapRequestV1, GreetingRequestV1, TopologyRequestV1};
 use crate::replicas::LocalReplicas;
 use crate::route::messages::{ForwardRequestV1, KIND_FORWARD};
 use crate::runtime::message::Message;
@@ -36,6 +37,8 @@ const RELAY_TIMEOUT_MAX: Duration = Duration::from_secs(300);
 pub struct PeerService {
     /// The local replicas, which receive Raft messages.
     pub replicas: Arc<LocalReplicas>,
+    /// Receives greetings.
+    pub membership: Arc<Membership>,
     /// The RPC handlers, which receive all other messages.
     pub handlers: Arc<RpcHandlers>,
     /// Whether the keyring or the data directory showed at startup that the cluster has run.
@@ -72,6 +75,10 @@ impl Service for PeerService {
             _ => false,
         };
         if is_answered { self.handle(from, lane, kind, body) } else { async { Bytes::new() }.boxed() }
+    }
+
+    fn handle_greeting(&self, from: NodeId, body: &[u8]) -> Bytes {
+        GreetingRequestV1::from_bytes(body).ok().map(|request| request.handle(&self.membership, from)).to_bytes()
     }
 }
 

@@ -3,12 +3,15 @@
 
 use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
+
 use nethical_audit::keys::Keyring;
 use nethical_audit_store::IndexCache;
 use nethical_audit_store::text::file::TextIndexes;
 use nethical_env::Env;
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::limits::INDEX_CACHE_BYTES_MAX;
+use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::Topology;
 use nethical_raft::wal::{OnFatal, Wal};
 
@@ -51,6 +54,7 @@ use crate::revert::{self, Reverts};
 use crate::route::{self, Decider, Router};
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
+use crate::runtime::address_book::AddressBook;
 use crate::runtime::backup_state::BackupState;
 use crate::runtime::live_keyring::LiveKeyring;
 use crate::runtime::log_time::ClockMonitor;
@@ -119,6 +123,7 @@ pub(super) struct Opened {
     pub topology: Topology,
     pub keyring: Keyring,
     pub cluster_id: Arc<OnceLock<[u8; 32]>>,
+    pub initial_members: Option<Vec<RingNode>>,
     pub ring_keys: KekStore,
     pub seeds: SigningSeeds,
     pub texts: TextIndexes,
@@ -146,7 +151,8 @@ impl NodeHandles {
     /// before it, so there are no reference cycles.
     pub(super) fn assemble(opened: Opened) -> Arc<Self> {
         let Opened { env, prepared, options, topology, keyring, ring_keys, seeds, texts, wal, .. } = opened;
-        let Opened { cluster_id, on_fatal, .. } = opened;
+        let Opened { cluster_id, initial_members, on_fatal, .. } = opened;
+        let initial_members = Mutex::new(initial_members);
         let mut random = [0; 8];
         env.scope.fill(&mut random);
         let process_random = u64::from_le_bytes(random);
@@ -168,6 +174,7 @@ impl NodeHandles {
         let backup = Arc::new(BackupState::new(repository.is_some()));
 
         features! {
+            address_book = AddressBook { uses: env, topology; defaults: learned; }
             rpc = Rpc { uses: env, options, topology; defaults: handlers, watching_since, leader_searches, peers; }
             supervision = Supervision { uses: env, options, topology, keyring; defaults: tasks; }
             rules = Rules { uses: env, options, keyring, prepared; defaults: contact, view, loading, revision; }
@@ -175,8 +182,9 @@ impl NodeHandles {
             detector = ExternalDetector { uses: env, options, topology, prepared, rules; defaults: permits, health; }
             context = LeaderContext { uses: env, options, topology, prepared, clock_monitor, machine, backup, rules, keys,
                 agent_names, detector, scheduler; }
-            replicas = LocalReplicas { uses: env, options, topology, machine, clock_monitor, rpc, rules, backup;
-                owns: wal; defaults: control, partitions, audits, control_hint, acknowledged, lifecycles, mismatched; }
+            replicas = LocalReplicas { uses: env, options, topology, address_book, machine, clock_monitor, rpc, rules,
+                backup; owns: wal; defaults: control, partitions, audits, control_hint, acknowledged, lifecycles,
+                mismatched; }
             repair = LogRepair { uses: env, options, topology, rpc, replicas; defaults: salvages; }
             control = ControlClient { uses: env, options, topology, keyring, prepared, clock_monitor, rpc, rules,
                 replicas; defaults: asked_tenants, heard, rate_limits, pages, tenants_wanted, nudged, validation_slot; }
@@ -198,8 +206,8 @@ impl NodeHandles {
             auth = Auth { uses: env, machine, rules, control, agents; defaults: tokens, tickets, sessions, admin_keys; }
             holds = Holds { uses: env, options, topology, rules, replicas, control, reader; }
             membership = Membership { uses: env, options, topology, keyring, clock_monitor, machine, rpc, rules, keys,
-                context, replicas, control, signer; owns: started, cluster_id;
-                defaults: refusal, bootstrap_responders, ready, round_trips, lag; }
+                context, replicas, control, signer; owns: started, cluster_id, initial_members;
+                defaults: refusal, seeds, bootstrap_responders, ready, round_trips, lag; }
             policy = Policies { uses: topology, prepared, rules, control, reader; defaults: draft_slot; }
             quota = Quota { uses: env, options, topology, rules, replicas, control, reader, holds;
                 defaults: shortfalls; }
@@ -260,7 +268,12 @@ impl NodeHandles {
         upgrade::register_rpcs(&self.upgrades, &mut handlers);
         let handlers = self.rpc_handlers.get_or_init(|| Arc::new(handlers)).clone();
         self.rpc.handlers.get_or_init(|| Arc::downgrade(&handlers));
-        Arc::new(PeerService { replicas: self.replicas.clone(), handlers, was_member })
+        Arc::new(PeerService {
+            replicas: self.replicas.clone(),
+            membership: self.membership.clone(),
+            handlers,
+            was_member,
+        })
     }
 
     /// Builds the service that the client listeners use. It contains the API handlers of all

@@ -29,22 +29,18 @@ use crate::runtime::options::Options;
 use crate::runtime::{saved_version, topology};
 use crate::start::Starter;
 use crate::start::actor::Handle;
-use crate::start::callers::callers;
 use crate::start::view::Assignments;
 
-/// Interval in seconds at which a starting node alternates between the peer addresses in its
-/// configuration and those in its saved topology.
-const ADDRESS_SWITCH_S: u64 = 4;
 /// Interval between retries of unfinished steps.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns an error message if this node's configured region or zone differs from the one in which
 /// it joined the cluster.
 fn changed_place(options: &Options, topology: &Topology) -> Option<String> {
-    let configured = options.own()?;
+    let configured = options.own();
     let known = topology.member(options.node)?;
     let known = RingNode { node: known.node, region: known.region.clone(), zone: known.zone.clone() };
-    (known != *configured).then(|| {
+    (known != configured).then(|| {
         let configured = configured.place();
         let known = known.place();
         format!(
@@ -93,14 +89,7 @@ impl Starter {
                         partitions) to disk; retrying"),
                 }
             }
-            let env = &self.handles.env;
-            // All peer addresses may have changed while this node was down. Until the node has the
-            // current topology, alternate between the addresses in its configuration and those in
-            // its saved topology.
-            let turn = env.clock.now().as_secs() / ADDRESS_SWITCH_S % 2 == 1;
-            let configured = now.epoch == 0 || (!is_current && turn);
-            let configured = if configured { &self.handles.options.addresses[..] } else { &[] };
-            env.transport.set_members(&callers(&now, configured));
+            self.handles.replicas.address_book.publish();
             if now.has_left(self.handles.options.node) {
                 return self.end_membership().await;
             }

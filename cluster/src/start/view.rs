@@ -41,7 +41,7 @@ impl Starter {
         let handles = &self.handles;
         let options = &handles.options;
         // Read this before the topology. Otherwise, an outdated topology could pass for current.
-        let is_current = handles.topology.is_current() && handles.topology.bootstrap_record().is_some();
+        let is_current = handles.topology.is_complete();
         let topology = handles.topology.now();
         let placement = topology.placement(group);
         let was_added = handles.topology.was_added(group);
@@ -51,6 +51,7 @@ impl Starter {
             _ => Origin::Added,
         };
         let peers = handles.topology.other_replica_nodes(group);
+        let may_create_cluster = handles.membership.initial_members.lock().is_some();
         let (assignment, epoch) = {
             let assignments = self.assignments.lock();
             (assignments.of(group, options.node), assignments.topology.epoch.min(topology.epoch))
@@ -68,8 +69,7 @@ impl Starter {
             peers,
             is_current,
             was_member: handles.keyring.now().cluster_id.is_some(),
-            joins: options.joins,
-            bootstraps: options.bootstrap,
+            may_create_cluster,
         }
     }
 }

@@ -10,24 +10,30 @@ use crate::host::with_port;
 /// An address outside every real network (RFC 5737), which therefore uses the default route.
 const BEYOND_THE_GATEWAY: &str = "203.0.113.1:9";
 
-/// Returns the `[[peers]]` entry with which a node advertises its listeners.
-///
-/// The host is `node.host`. By default, it is the IP address in `listen.peer`, or else the local
-/// address from which this machine reaches the cluster.
+/// Returns the node's id, its location, and the addresses at which it advertises its listeners.
 pub fn advertised(config: &NodeConfig) -> anyhow::Result<PeerConfig> {
-    let host = match &config.host {
-        Some(host) => host.clone(),
-        None if !config.peer_listen.ip().is_unspecified() => config.peer_listen.ip().to_string(),
-        None => {
-            let others = config.peers.iter().filter(|peer| peer.id != config.node).map(|peer| &peer.peer);
-            let mut targets = others.chain(&config.join_addresses.0).map(String::as_str).chain([BEYOND_THE_GATEWAY]);
-            let found = targets.find_map(source_address);
-            found.context("cannot determine this machine's IP address; set node.host")?.to_string()
-        }
-    };
+    let host = host(config)?;
     let [peer, http, quic] =
         [config.peer_listen, config.http_listen, config.quic_listen].map(|listen| with_port(&host, listen.port()));
+    let peer = config.peer_address.clone().unwrap_or(peer);
     Ok(PeerConfig { id: config.node, region: config.region.clone(), zone: config.zone.clone(), peer, http, quic })
+}
+
+/// Returns `node.host`. By default, it is the IP address in `listen.peer`, or else the local address from
+/// which this machine reaches the seeds.
+pub fn host(config: &NodeConfig) -> anyhow::Result<String> {
+    if let Some(host) = &config.host {
+        return Ok(host.clone());
+    }
+    if !config.peer_listen.ip().is_unspecified() {
+        return Ok(config.peer_listen.ip().to_string());
+    }
+
+    // One of the seeds may be this machine's own name, which often resolves to a loopback address.
+    let targets = || config.join_addresses.0.iter().map(String::as_str).chain([BEYOND_THE_GATEWAY]);
+    let found = targets().filter_map(source_address).find(|address| !address.is_loopback());
+    let found = found.or_else(|| targets().find_map(source_address));
+    Ok(found.context("cannot determine this machine's IP address; set node.host")?.to_string())
 }
 
 /// Returns the local IP address that the routing table selects for `target`. Sends no packet.

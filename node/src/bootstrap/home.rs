@@ -2,6 +2,7 @@
 //! contains the certificate authority (CA), the cluster's encryption keys and the settings that all
 //! nodes share.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -14,7 +15,8 @@ use nethical_cli::output::{Exit, stop};
 use super::keys;
 use super::settings::{self, Settings};
 use crate::config::load::Loaded;
-use crate::config::{Layers, PeerConfig, provisioned};
+use crate::config::{Layers, provisioned};
+use crate::host;
 
 /// Hint for errors about a directory that is not a cluster directory.
 const HINT: &str = "use --cluster to specify the directory created by `nethical init`, or a directory with a \
@@ -53,10 +55,11 @@ impl ClusterDirectory {
         Err(stop(Exit::Usage, format!("{} contains no keyring; {HINT}", dir.display())))
     }
 
-    /// Returns the members listed in the configuration files of all nodes. The result may contain
-    /// duplicates.
-    pub fn peers(&self) -> anyhow::Result<Vec<PeerConfig>> {
-        Ok(config_files(&self.dir)?.iter().flat_map(|config| load(config).listed_peers()).collect())
+    /// Returns the seeds in the configuration files of all nodes, without duplicates.
+    pub fn seeds(&self) -> anyhow::Result<BTreeSet<String>> {
+        let settings = config_files(&self.dir)?.into_iter().flat_map(|config| load(&config).effective);
+        let lists = settings.filter(|setting| setting.key.path == "join.address");
+        Ok(lists.flat_map(|list| host::parse_addresses(&list.value).unwrap_or_default()).collect())
     }
 }
 

@@ -23,10 +23,10 @@ use nethical_env::clock::RealClock;
 use nethical_os::quic::{JoinError, JoinHandler, request_join};
 use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::ids::NodeId;
-use nethical_protocol::topology::{Addresses, Member};
+use nethical_protocol::topology::Member;
 
-use super::keys;
 use super::settings::{self, Settings};
+use super::{keys, seeds};
 use crate::certs;
 use crate::config::PeerConfig;
 use crate::config::join_token::ca_fingerprint;
@@ -54,8 +54,6 @@ struct JoinResponse {
 pub struct NewNode {
     /// The node's id, location and addresses.
     pub own: PeerConfig,
-    /// The node and the members that it contacts first.
-    pub peers: Vec<PeerConfig>,
     /// The members at the time of joining, with the fingerprints of their keys.
     pub members: Vec<Member>,
     /// The settings that the node inherits.
@@ -89,23 +87,8 @@ pub async fn join(addresses: &[String], token: &str, own: PeerConfig) -> anyhow:
     let cluster_keys =
         Keyring::decode_encrypted(&transfer_key(token), &sealed).context("decoding the cluster's keys")?;
     let own = PeerConfig { id: response.node, ..own };
-    let mut peers: Vec<PeerConfig> = response.members.iter().cloned().filter_map(peer_config).collect();
-    peers.push(own.clone());
-    let settings = settings::joined(response.settings);
-    Ok(NewNode {
-        own,
-        peers,
-        members: response.members,
-        settings,
-        keyring: keys::for_node(&cluster_keys, node_key_pem),
-    })
-}
-
-/// Returns the `[[peers]]` entry of a member, unless one of its addresses is unknown.
-fn peer_config(member: Member) -> Option<PeerConfig> {
-    let Member { node, region, zone, addresses: Addresses { peer, http, quic }, .. } = member;
-    let is_known = !peer.is_empty() && !http.is_empty() && !quic.is_empty();
-    is_known.then_some(PeerConfig { id: node, region, zone, peer, http, quic })
+    let keyring = keys::for_node(&cluster_keys, node_key_pem);
+    Ok(NewNode { own, members: response.members, settings: response.settings, keyring })
 }
 
 /// The reason why one member did not admit the node.
@@ -149,9 +132,10 @@ async fn request_until_answered(addresses: &[String], request: &JoinRequest) -> 
 async fn request_from(clock: &dyn Clock, address: &str, request: &JoinRequest) -> Result<JoinResponse, Failure> {
     let fingerprint = ca_fingerprint(&request.token).map_err(Failure::Refused)?;
     let body = serde_json::to_vec(request).expect("strings can be encoded");
-    let resolved = tokio::net::lookup_host(address).await.map_err(|error| Failure::Temporary(error.to_string()))?;
+    let resolved =
+        seeds::resolve(address, &request.peer).await.map_err(|error| Failure::Temporary(error.to_string()))?;
 
-    let mut why = "the name has no address".to_owned();
+    let mut why = "this is the new node's own address".to_owned();
     for socket in resolved {
         why = match request_join(clock, socket, fingerprint, &body).await {
             Ok(bytes) => match serde_json::from_slice::<Result<JoinResponse, Problem>>(&bytes) {
@@ -217,9 +201,7 @@ async fn respond(membership: &Arc<Membership>, mut settings: Settings, body: &[u
 /// Fails if the new node has a loopback address although this node does not.
 fn check_reachable(membership: &Membership, peer: &str) -> Result<(), Problem> {
     let is_loopback = |address: &str| host::split(address).is_some_and(|(host, _)| host::is_loopback(host));
-    let options = &membership.options;
-    let is_local = options.addresses.iter().any(|(node, own)| *node == options.node && is_loopback(&own.peer));
-    if is_loopback(peer) && !is_local {
+    if is_loopback(peer) && !is_loopback(&membership.options.addresses.peer) {
         let detail = format!("nodes on other hosts cannot reach the address {peer}; set node.host");
         return Err(Problem::new(Code::InvalidChange, detail));
     }

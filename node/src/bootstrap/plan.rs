@@ -38,21 +38,22 @@ pub(super) const HEAD: &str = "Written by `nethical init`. Run `nethical config 
 
 /// The options of `nethical init` that describe the new cluster.
 #[derive(Debug, Args)]
+#[group(requires = "dir")]
 pub struct Plan {
     /// Name of the cluster. It is part of the identifier of every audit log and cannot be changed
     /// later.
-    #[arg(long, value_name = "NAME", value_parser = host::cluster_name, required_unless_present = "restore")]
+    #[arg(long, value_name = "NAME", value_parser = host::cluster_name)]
     pub name: Option<String>,
     /// Comma-separated regions in which the nodes run. Each region gets a home with the same name.
     /// A home is a set of partitions whose leaders run in one region.
-    #[arg(long = "region", value_name = "REGIONS", required = true, value_delimiter = ',',
+    #[arg(long = "region", value_name = "REGIONS", value_delimiter = ',',
         value_parser = host::region)]
     pub regions: Vec<String>,
     /// Comma-separated availability zones of the nodes.
     #[arg(long = "zone", value_name = "ZONES", value_delimiter = ',', value_parser = host::zone)]
     pub zones: Vec<String>,
     /// Comma-separated host names or IP addresses at which the nodes reach each other.
-    #[arg(long = "host", value_name = "HOSTS", required = true, value_delimiter = ',', value_parser = host::parse)]
+    #[arg(long = "host", value_name = "HOSTS", value_delimiter = ',', value_parser = host::parse)]
     pub hosts: Vec<String>,
     /// Number of nodes. Defaults to one per host.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=INITIAL_MEMBERS_MAX))]
@@ -195,7 +196,6 @@ impl Plan {
         let mut shared = settings([
             ("cluster.name", self.name.clone().unwrap_or_default()),
             ("cluster.replicas", REPLICAS.to_string()),
-            ("cluster.bootstrap", true.to_string()),
             ("listener.admin_token", admin_token::hashed(&self.admin_token)),
             ("tls.http", self.has_http_tls().to_string()),
         ]);
@@ -238,9 +238,11 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use nethical_cli::output::exit_code;
+    use nethical_cluster::runtime::initial_members;
     use nethical_protocol::topology::presets::residency_text;
 
     use super::*;
+    use crate::bootstrap::move_initial_members;
     use crate::config::Layers;
     use crate::dev::REGIONS;
 
@@ -332,10 +334,25 @@ mod tests {
                 let loaded = Layers { config, ..Layers::default() }.load();
                 assert!(loaded.problems.is_empty(), "{:?}", loaded.problems);
                 let config = loaded.config.expect("sound");
-                assert!(config.bootstrap && !config.joined && config.replicas == REPLICAS);
-                assert!(config.keyring_path.exists());
+                assert_eq!((config.join_addresses.0.len() as u64, config.replicas), (nodes, REPLICAS));
+                assert!(config.keyring_path.exists() && config.data_dir.join(initial_members::FILE).exists());
             }
         }
+    }
+
+    #[test]
+    fn the_permission_to_create_the_cluster_is_moved_to_another_data_directory_only_once() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let (cluster, _) = Plan::sample(&["a"], 1).bootstrap(&dir.path().join("zoo")).expect("made");
+        let prepared = cluster.join("node-1/data");
+        let has_permission = |data: &Path| {
+            move_initial_members(&prepared, data).expect("moved");
+            data.join(initial_members::FILE).exists()
+        };
+
+        assert!(has_permission(&prepared));
+        assert!(has_permission(&dir.path().join("volume")));
+        assert!(!has_permission(&dir.path().join("empty-volume")));
     }
 
     /// Bootstraps the plan. Returns whether the first node's HTTP listener uses TLS, and the

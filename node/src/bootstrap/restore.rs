@@ -35,8 +35,8 @@ use nethical_protocol::topology::{Member, Topology};
 use super::home::ClusterDirectory;
 use super::keys;
 use super::plan::{HEAD, Plan, TOKEN};
-use super::provision_with;
 use super::settings::{self, Settings};
+use super::{provision_with, write_initial_members};
 use crate::backup::{failure, offline};
 use crate::certs::{self, Ca};
 use crate::config::PeerConfig;
@@ -60,7 +60,7 @@ pub struct RestoreArgs {
     /// partitions, homes (named sets of partitions) and admin token as the original. To replace a
     /// lost cluster, add --take-over. To rehearse, add --backup with an empty store instead: such a
     /// drill only reads this store.
-    #[arg(long, value_name = "URL", requires = "cluster", value_parser = StoreLocation::parse,
+    #[arg(long, value_name = "URL", requires = "cluster", requires = "dir", value_parser = StoreLocation::parse,
         conflicts_with_all = ["partitions", "survive", "residency", "admin_token"])]
     pub restore: Option<StoreLocation>,
     /// Directory that `nethical init` created for the cluster that was backed up, or a directory
@@ -351,13 +351,10 @@ fn choose_target(
 async fn check_gone(member: &Member, former: &ClusterDirectory, clock: &Arc<dyn Clock>) -> anyhow::Result<()> {
     let node = member.node;
     let identity = Ca::of_peers(&former.cluster_keys).peer_identity(node, &certs::generate_key()?)?;
-    // Also use the addresses in the former cluster's configuration files. The backup contains node
-    // addresses only if the topology changed after the bootstrap.
-    let listed =
-        former.peers()?.into_iter().filter(|peer| peer.ring_node().node == node).map(|peer| peer.peer.to_string());
-    let mut addresses: Vec<String> =
-        listed.chain([member.addresses.peer.clone()]).filter(|one| !one.is_empty()).collect();
-    addresses.dedup();
+    // Also try the former cluster's seeds, because the node may have moved since the backup was written.
+    let mut addresses = former.seeds()?;
+    addresses.insert(member.addresses.peer.clone());
+    let addresses: Vec<String> = addresses.into_iter().filter(|one| !one.is_empty()).collect();
     if addresses.is_empty() {
         output::remark(&format!(
             "warning: cannot check whether former node {node} is still running, because its \
@@ -407,7 +404,7 @@ fn write_directories(
     };
     for member in &members {
         let own = dir.join(format!("node-{}", member.id));
-        make(&own)?;
+        write_initial_members(&own.join("data"), &members)?;
         keys::write(&own, &Keyring { node_key_pem: certs::generate_key()?, ..keyring_in(&member.region) })?;
     }
     let keyring = keyring_in("");

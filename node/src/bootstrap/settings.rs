@@ -16,8 +16,7 @@ use crate::host;
 /// Further settings that a new node does not inherit. The `cluster.*` settings in this list concern
 /// the bootstrap, in which a new node takes no part. `keys.kek_command` prints a key that decrypts only
 /// the existing node's keyring.
-const OWN: [&str; 5] =
-    ["cluster.partitions", "cluster.bootstrap", "cluster.joined", "cluster.restored", "keys.kek_command"];
+const OWN: [&str; 3] = ["cluster.partitions", "cluster.restored", "keys.kek_command"];
 
 /// Setting values as strings, keyed by dotted path, such as `node.id`.
 pub type Settings = BTreeMap<String, String>;
@@ -27,7 +26,7 @@ pub fn settings<const COUNT: usize>(pairs: [(&str, String); COUNT]) -> Settings 
     pairs.into_iter().map(|(path, value)| (path.to_owned(), value)).collect()
 }
 
-/// Writes the configuration file into a node's directory.
+/// Writes the configuration file into a node's directory. The `members` are its seeds.
 pub fn write(
     dir: &Path,
     head: &str,
@@ -38,14 +37,9 @@ pub fn write(
     let mut all = of_node(node);
     all.extend(identity(node));
     all.extend(shared.clone());
-    files::replace(&dir.join("config.toml"), text(head, &all, members).as_bytes())
-}
-
-/// Adds `cluster.joined = true`, which marks a node that joins an existing cluster instead of
-/// bootstrapping a new one.
-pub fn joined(mut shared: Settings) -> Settings {
-    shared.insert("cluster.joined".to_owned(), true.to_string());
-    shared
+    let seeds: Vec<&str> = members.iter().map(|member| member.peer.as_str()).collect();
+    all.insert("join.address".to_owned(), seeds.join(","));
+    files::replace(&dir.join("config.toml"), text(head, &all).as_bytes())
 }
 
 /// Converts the definition of a home (a set of partitions) to node settings. If a node's region
@@ -87,21 +81,29 @@ pub fn identity(node: &PeerConfig) -> Settings {
     settings([("node.id", node.id.to_string()), ("node.region", node.region.clone()), ("node.zone", node.zone.clone())])
 }
 
-/// Returns the paths and listen addresses of a node. Paths are relative to the node directory.
-fn of_node(node: &PeerConfig) -> Settings {
+/// Returns the paths of a node, relative to the directory of its configuration file.
+pub fn paths(data_dir: &str) -> Settings {
     settings([
-        ("node.data_dir", "data".to_owned()),
-        ("listen.http", host::listen(&node.http)),
-        ("listen.quic", host::listen(&node.quic)),
-        ("listen.peer", host::listen(&node.peer)),
+        ("node.data_dir", data_dir.to_owned()),
         ("keys.keyring", "keyring".to_owned()),
         ("keys.kek", "kek".to_owned()),
     ])
 }
 
-/// Renders the TOML file: the header comment `head`, then the settings, then one `[[peers]]` entry
-/// per member.
-pub fn text(head: &str, settings: &Settings, members: &[PeerConfig]) -> String {
+/// Returns the paths and addresses of a node in a node directory.
+fn of_node(node: &PeerConfig) -> Settings {
+    let mut all = paths("data");
+    all.extend(host::split(&node.peer).map(|(host, _)| ("node.host".to_owned(), host.to_owned())));
+    all.extend(settings([
+        ("listen.http", host::listen(&node.http)),
+        ("listen.quic", host::listen(&node.quic)),
+        ("listen.peer", host::listen(&node.peer)),
+    ]));
+    all
+}
+
+/// Renders the TOML file: the header comment `head`, and then the settings.
+pub fn text(head: &str, settings: &Settings) -> String {
     let mut text = format!("# {head}\n");
     let mut section = "";
     for key in KEYS {
@@ -113,11 +115,6 @@ pub fn text(head: &str, settings: &Settings, members: &[PeerConfig]) -> String {
         }
         let value = if matches!(key.kind, Kind::Integer(..) | Kind::Flag) { value.clone() } else { quoted(value) };
         text += &format!("{name} = {value}\n");
-    }
-    for PeerConfig { id, region, zone, peer, http, quic } in members {
-        let [region, zone, peer, http, quic] = [region, zone, peer, http, quic].map(|value| quoted(value));
-        text += &format!("\n[[peers]]\nid = {id}\nregion = {region}\nzone = {zone}\n");
-        text += &format!("peer = {peer}\nhttp = {http}\nquic = {quic}\n");
     }
     text
 }

@@ -116,7 +116,7 @@ struct Printed {
 
 fn print(args: &NodeArgs, format: Format) -> anyhow::Result<()> {
     let loaded = args.layers().load();
-    let mut rows: Vec<Printed> = loaded
+    let rows: Vec<Printed> = loaded
         .effective
         .iter()
         .map(|setting| Printed {
@@ -125,10 +125,6 @@ fn print(args: &NodeArgs, format: Format) -> anyhow::Result<()> {
             from: setting.origin.to_string(),
         })
         .collect();
-    for peer in &loaded.peers {
-        let fields: Vec<String> = peer.fields.iter().map(|(name, value, _)| format!("{name}={value}")).collect();
-        rows.push(Printed { path: "peers", value: fields.join(" "), from: peer.origin.to_string() });
-    }
     let report = serde_json::json!({ "settings": rows, "problems": loaded.problems });
     let cells = rows.iter().map(|row| [row.path, row.value.as_str(), row.from.as_str()]);
     format.list(&report, &["SETTING", "VALUE", "FROM"], cells, "no settings are configured")?;
@@ -176,7 +172,7 @@ mod tests {
         for setting in &loaded.effective {
             let origin = setting.origin.to_string();
             assert!(origin.contains("reference.toml"), "{} is not in the reference", setting.key.path);
-            if let Some(default) = setting.key.default.filter(|_| setting.key.path != "cluster.bootstrap") {
+            if let Some(default) = setting.key.default {
                 assert_eq!(setting.value, default, "{}", setting.key.path);
             }
         }

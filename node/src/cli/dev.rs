@@ -15,7 +15,7 @@ use nethical_cli::output::{self, Format};
 use crate::dev::control_socket::{self, ControlSocket};
 use crate::dev::sample::{HISTORY_S, Sample};
 use crate::dev::{DevCluster, DevOptions, NodePlace};
-use crate::run::wait_for_signal;
+use crate::signals::wait_for_signal;
 
 pub mod nodes;
 

@@ -1,15 +1,16 @@
 //! `nethical init`: bootstraps a production cluster, or restores a cluster from its backup. The
-//! command creates one directory per node, but does not start any nodes.
+//! command creates one directory per node, or initializes the data directory of a single node. It does not
+//! start any nodes.
 
 use std::path::{Path, PathBuf};
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use serde::Serialize;
 
 use nethical_cli::backup::second;
 use nethical_cli::block_on;
 use nethical_cli::member::home::print_homes;
-use nethical_cli::output::{self, Format};
+use nethical_cli::output::{self, Exit, Format, stop};
 use nethical_cluster::backup::offline::Fallback;
 use nethical_cluster::backup::restore::RestoreReport;
 use nethical_cluster::backup::rewind::Carried;
@@ -17,18 +18,26 @@ use nethical_protocol::ids::GroupId;
 use nethical_protocol::status::HomeStatus;
 use nethical_protocol::topology::Topology;
 
+use super::node::{NodeArgs, OverrideArgs};
 use crate::bootstrap::plan::{Plan, TOKEN};
 use crate::bootstrap::restore::{self, RestoreArgs, RestoredCluster};
-use crate::config::PeerConfig;
+use crate::bootstrap::{first_start, settings};
+use crate::config::provisioned::Provisioning;
+use crate::config::{PeerConfig, Severity};
 
 /// Maximum number of removed items that are printed. The report file lists all of them.
 const REMOVED_PRINTED_MAX: usize = 20;
 
 /// See `nethical init --help`.
 #[derive(Debug, Args)]
-#[command(after_help = "Creates a certificate authority, the cluster keys and one directory per node: DIR/node-1, \
+#[command(group(ArgGroup::new("source").args(["name", "restore"]).multiple(true)))]
+#[command(
+    after_help = "With DIR, creates a certificate authority, the cluster keys and one directory per node: DIR/node-1, \
     DIR/node-2 and so on. Copy each node directory to its host and start the node there. Keep DIR, because \
     its keys are needed to restore a backup.\n\n\
+    Without DIR, creates a cluster on the node that the environment variables describe, before or after that node \
+    has started. Run it once, on one node, and let the others join with a token. It exits with 3 and changes nothing \
+    if the node or one of its seeds already belongs to a cluster.\n\n\
     You can start with a single node. Each partition (shard of the data) is stored on three nodes once the cluster has \
     three nodes.\n\n\
     Hosts, regions and zones are assigned to nodes round-robin. To spread each region's nodes across the zones, each \
@@ -40,16 +49,26 @@ const REMOVED_PRINTED_MAX: usize = 20;
     The first node on a host uses TCP port 8000 for HTTP, UDP port 9000 for QUIC clients, and UDP port 9100 for \
     connections from other nodes.\n\n\
     HTTP uses TLS unless every --host is a loopback address. Clients must trust DIR/ca/ca.pem.\n\n\
-    Examples:\n  nethical init zoo --name zoo --region eu-west-1 --host n1.example.org\n  \
+    Examples:\n  nethical init\n  nethical init zoo --name zoo --region eu-west-1 --host n1.example.org\n  \
     nethical init zoo --name zoo --region eu-west-1 --zone a,b,c --survive zone --host 10.0.0.1,10.0.0.2,10.0.0.3\n  \
     nethical init zoo --name zoo --residency EU_GDPR --region eu-west-1,eu-west-3,eu-central-1 --host 10.0.0.1,10.0.0.2,10.0.0.3\n  \
     nethical init zoo2 --restore s3://backups/zoo --take-over --cluster zoo --region eu-west-1 --host 10.0.1.1,10.0.1.2,10.0.1.3\n  \
-    nethical init drill --restore s3://backups/zoo --backup s3://drills/zoo --cluster zoo --region eu-west-1 --host 10.0.2.1")]
+    nethical init drill --restore s3://backups/zoo --backup s3://drills/zoo --cluster zoo --region eu-west-1 --host 10.0.2.1"
+)]
 pub struct InitArgs {
     /// New or empty directory in which to create the cluster's keys, certificates and node
     /// directories.
-    #[arg(value_name = "DIR")]
-    pub dir: PathBuf,
+    #[arg(value_name = "DIR", requires = "source", requires = "regions", requires = "hosts")]
+    pub dir: Option<PathBuf>,
+    /// Without DIR: the node's TOML configuration file, as for `nethical node`.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["dir", "Plan", "restore"])]
+    pub config: Option<PathBuf>,
+    /// Without DIR: the node's file of environment variables, as for `nethical node`.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["dir", "Plan", "restore"])]
+    pub env_file: Option<PathBuf>,
+    /// Without DIR: the node's data directory, as for `nethical node`.
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["dir", "Plan", "restore"])]
+    pub data: Option<String>,
     #[command(flatten)]
     pub plan: Plan,
     #[command(flatten)]
@@ -81,7 +100,12 @@ struct NodeReport {
 }
 
 /// Runs the command.
-pub fn run(InitArgs { dir, plan, restore }: InitArgs, format: Format) -> anyhow::Result<()> {
+pub fn run(args: InitArgs, format: Format) -> anyhow::Result<()> {
+    let InitArgs { dir, config, env_file, data, plan, restore } = args;
+    let Some(dir) = dir else {
+        let overrides = OverrideArgs { data_dir: data, ..OverrideArgs::default() };
+        return initialize_node(&NodeArgs { config, env_file, overrides, ..NodeArgs::default() }, format);
+    };
     if let (Some(url), Some(former)) = (&restore.restore, &restore.cluster) {
         return block_on(async {
             let RestoredCluster { dir, members, topology, report } =
@@ -98,6 +122,36 @@ pub fn run(InitArgs { dir, plan, restore }: InitArgs, format: Format) -> anyhow:
     }
     let report = report_of(dir, &plan, members, &topology);
     format.print(&report, || print(&report))
+}
+
+/// Creates a cluster on the one node that `node` and the environment describe.
+fn initialize_node(node: &NodeArgs, format: Format) -> anyhow::Result<()> {
+    let loaded = node.layers().load();
+    if loaded.provisioning != Provisioning::Pending {
+        let message = "this node already belongs to a cluster, so nothing was changed; start it with `nethical node`";
+        return Err(stop(Exit::Refused, message));
+    }
+    let shared = settings::shared(&loaded.effective);
+    let Some(config) = loaded.config else {
+        for problem in loaded.problems.iter().filter(|problem| problem.severity > Severity::Warning) {
+            output::remark(&format!("error: {problem}"));
+        }
+        let message = "without DIR, this command needs the settings of one node (see `nethical init --help`)";
+        return Err(stop(Exit::Usage, message));
+    };
+    if config.admin_token.is_none() {
+        let message = "to create a cluster, set $NETHICAL_LISTENER_ADMIN_TOKEN to at least 24 random characters";
+        return Err(stop(Exit::Usage, message));
+    }
+
+    let report = serde_json::json!({ "dir": config.data_dir, "ca": config.data_dir.join("ca.pem") });
+    block_on(first_start::initialize(config, shared))?;
+    format.print(&report, || {
+        output::print_line(
+            "The cluster starts with this node. To add the other nodes, create a join token with `nethical node token \
+             create`, and start them with it in NETHICAL_JOIN_TOKEN.",
+        )
+    })
 }
 
 fn report_of(dir: PathBuf, plan: &Plan, members: Vec<PeerConfig>, topology: &Topology) -> Report {
@@ -287,6 +341,25 @@ fn print(report: &Report) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_options_for_a_directory_and_for_one_node_cannot_be_mixed() {
+        let parses = |line: &str| crate::cli::definition().try_get_matches_from(line.split(' ')).is_ok();
+        for valid in ["", " --data d --env-file e", " zoo --name zoo --region a --host h"] {
+            assert!(parses(&format!("nethical init{valid}")), "{valid}");
+        }
+        for invalid in [
+            "zoo --region a --host h",
+            "zoo --name zoo --host h",
+            "zoo --name zoo --region a",
+            "zoo --name zoo --region a --host h --data d",
+            "--residency EU_GDPR",
+            "--residency EU_GDPR --data d",
+            "--restore /store --cluster zoo",
+        ] {
+            assert!(!parses(&format!("nethical init {invalid}")), "{invalid}");
+        }
+    }
 
     #[test]
     fn a_fallback_warning_names_the_cause_the_period_and_the_lost_changes() {

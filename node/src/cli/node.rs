@@ -4,7 +4,7 @@
 //! and flags, and refuses unsafe settings.
 #![allow(clippy::disallowed_methods, reason = "only the node's outermost layer reads the environment")]
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::Args;
@@ -13,7 +13,7 @@ use nethical_cli::member::MemberCommand;
 use nethical_cli::output::{Exit, Format, remark, stop, warn_if_unoptimised};
 
 use super::block_on;
-use crate::bootstrap::{first_start, settings};
+use crate::bootstrap::{advertise, first_start, move_initial_members, settings};
 use crate::config::check::open_listener;
 use crate::config::provisioned::Provisioning;
 use crate::config::{Layers, Severity, environment};
@@ -21,9 +21,10 @@ use crate::config::{Layers, Severity, environment};
 const AFTER_HELP: &str = "Without a subcommand, runs a node until it receives SIGINT or SIGTERM.\n\n\
     Settings are read from these sources, in increasing order of precedence: built-in defaults, --config, \
     --env-file, NETHICAL_* environment variables, and flags.\n\n\
-    Without the files from `nethical init`, a node needs a region and a data directory. At its first start, it joins \
-    the cluster at NETHICAL_JOIN_ADDRESS with NETHICAL_JOIN_TOKEN (see `nethical node token create`). If these are not \
-    set, it creates a new cluster with the admin token in NETHICAL_LISTENER_ADMIN_TOKEN.\n\n\
+    Without the files from `nethical init`, a node needs a region and a data directory. NETHICAL_JOIN_ADDRESS lists \
+    the seeds, at which it looks for its cluster at every start. If its data directory is empty, it joins with \
+    NETHICAL_JOIN_TOKEN (see `nethical node token create`), or else waits for `nethical init`. A node without seeds \
+    is standalone: it creates its own cluster, with the admin token in NETHICAL_LISTENER_ADMIN_TOKEN.\n\n\
     Examples:\n  nethical node --region eu-west-1 --data /var/lib/nethical\n  \
     nethical node --config /etc/nethical/node.toml\n  \
     nethical node --config node.toml --env-file config/eu-west-1.env\n  \
@@ -86,10 +87,6 @@ pub struct OverrideArgs {
     /// Log format, text or json [log.format].
     #[arg(long, value_name = "FORMAT")]
     pub log_format: Option<String>,
-    /// Form a new cluster with the nodes listed in the configuration file, if the data directory is
-    /// empty [cluster.bootstrap].
-    #[arg(long)]
-    pub bootstrap: bool,
     /// Override any setting by its name in config/reference.toml, such as raft.heartbeat_ms=100.
     /// May be repeated.
     #[arg(long, value_name = "PATH=VALUE", value_parser = path_and_value)]
@@ -112,7 +109,6 @@ impl OverrideArgs {
             ("listen.peer", "--peer", self.peer.clone()),
             ("log.level", "--log-level", self.log_level.clone()),
             ("log.format", "--log-format", self.log_format.clone()),
-            ("cluster.bootstrap", "--bootstrap", self.bootstrap.then(|| "true".to_owned())),
         ];
         let set = self.set.iter().map(|(path, value)| (path.clone(), value.clone(), "--set".to_owned()));
         let named =
@@ -153,8 +149,16 @@ fn run_node(args: NodeArgs) -> anyhow::Result<()> {
     }
     let mut loaded = args.layers().load();
     if let (Provisioning::Pending, Some(config)) = (loaded.provisioning, &loaded.config) {
-        block_on(first_start::provision(config, settings::shared(&loaded.effective)))?;
+        if config.join_token.is_some() || config.join_addresses.0.is_empty() {
+            block_on(first_start::provision(config, settings::shared(&loaded.effective)))?;
+        } else {
+            block_on(first_start::wait_for_init(config))?;
+        }
         loaded = args.layers().load();
+        if loaded.provisioning == Provisioning::Pending {
+            // The node was asked to stop while it was waiting.
+            return Ok(());
+        }
     }
     for problem in &loaded.problems {
         let word = if problem.severity == Severity::Warning { "warning" } else { "error" };
@@ -170,10 +174,9 @@ fn run_node(args: NodeArgs) -> anyhow::Result<()> {
         return Err(stop(Exit::Refused, format!("cannot start the node: {message}")));
     }
 
-    // The stored addresses are those of the first start, and a container may have new ones each time.
-    if loaded.provisioning == Provisioning::Done || config.host.is_some() {
-        let own = crate::bootstrap::advertise::advertised(&config)?;
-        config.peers.iter_mut().filter(|peer| peer.id == own.id).for_each(|peer| *peer = own.clone());
+    if let Some(node_dir) = args.config.as_deref().and_then(Path::parent) {
+        move_initial_members(&node_dir.join("data"), &config.data_dir)?;
     }
+    config.host = Some(advertise::host(&config)?);
     crate::run::run_node(config, settings::shared(&loaded.effective))
 }

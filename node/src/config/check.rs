@@ -1,34 +1,30 @@
 //! Validates settings against each other and builds the [`NodeConfig`]. All conflicts are reported
 //! in one pass.
 
-use std::collections::BTreeSet;
-
 use nethical_cluster::rules::contact::admission_bound;
 use nethical_os::objects::StoreLocation;
 use nethical_protocol::detector::DetectorApi;
-use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::presets::{ANYWHERE, PRESETS, Residency};
 
-use super::file::{PEER_FIELDS, RawPeer, Setting};
+use super::file::Setting;
 use super::keys::{self, KEYS, Kind};
-use super::{ConfigProblem, NodeConfig, Origin, PeerConfig, Severity};
+use super::{ConfigProblem, NodeConfig, Origin, Severity};
 
 /// Builds the configuration and appends any problems to `problems`. Missing and invalid values are
 /// replaced with placeholders, so the result must not be used if an error was reported.
-pub fn build(effective: &[Setting], raw: &[RawPeer], problems: &mut Vec<ConfigProblem>) -> Option<NodeConfig> {
+pub fn build(effective: &[Setting], problems: &mut Vec<ConfigProblem>) -> Option<NodeConfig> {
     for key in KEYS.iter().filter(|key| key.required && find(effective, key.path).is_none()) {
         let message =
             format!("{} is missing: {} Set it in the file or with ${}.", key.path, key.meaning, key.variable());
         problems.push(ConfigProblem::at(Severity::Error, &Origin::named(""), message));
     }
-    let peers = members(raw, problems);
     region_fits_residency(effective, problems);
     if ["keys.kek", "keys.kek_command"].iter().all(|path| find(effective, path).is_none()) {
         let message = "keys.kek is missing: set it to the file with the key that decrypts the keyring, or set \
             keys.kek_command";
         problems.push(ConfigProblem::at(Severity::Error, &Origin::named(""), message));
     }
-    let config = NodeConfig::parse(|path| text_or_substitute(effective, path), peers)?;
+    let config = NodeConfig::parse(|path| text_or_substitute(effective, path))?;
     contradictions(&config, effective, problems);
     Some(config)
 }
@@ -61,48 +57,6 @@ fn unknown_preset(residency: &Setting) -> Option<ConfigProblem> {
     Some(ConfigProblem::at(Severity::Warning, &residency.origin, message))
 }
 
-/// Validates the `[[peers]]` entries, and returns the valid ones sorted by id.
-pub fn members(raw: &[RawPeer], problems: &mut Vec<ConfigProblem>) -> Vec<PeerConfig> {
-    let mut seen = BTreeSet::new();
-    let mut peers: Vec<PeerConfig> = raw.iter().filter_map(|peer| member(peer, &mut seen, problems)).collect();
-    peers.sort_by_key(|peer| peer.id);
-    peers
-}
-
-/// Validates one `[[peers]]` entry. `seen` contains the ids and addresses of the preceding entries,
-/// to detect duplicates.
-fn member(raw: &RawPeer, seen: &mut BTreeSet<String>, problems: &mut Vec<ConfigProblem>) -> Option<PeerConfig> {
-    let [id, region, zone, peer, http, quic] =
-        PEER_FIELDS.map(|name| member_field(raw, name, seen).map_err(|problem| problems.push(problem)).ok());
-    Some(PeerConfig { id: id?.parse().ok()?, region: region?, zone: zone?, peer: peer?, http: http?, quic: quic? })
-}
-
-fn member_field(raw: &RawPeer, name: &str, seen: &mut BTreeSet<String>) -> Result<String, ConfigProblem> {
-    let Some((_, value, origin)) = raw.fields.iter().find(|(field, ..)| field == name) else {
-        let lacks = ConfigProblem::at(Severity::Error, &raw.origin, format!("a [[peers]] entry is missing {name}"));
-        return if name == "zone" { Ok(String::new()) } else { Err(lacks) };
-    };
-    let fault = match name {
-        "id" => keys::fault(Kind::Integer(1, u64::MAX), value),
-        "region" => keys::fault(Kind::Region, value),
-        "zone" => keys::fault(Kind::Zone, value),
-        _ => (!is_endpoint(value)).then(|| format!("{value:?} is not host:port")),
-    };
-    if let Some(fault) = fault {
-        return Err(ConfigProblem::at(Severity::Error, origin, format!("invalid {name} in [[peers]]: {fault}")));
-    }
-    if !["region", "zone"].contains(&name) && !seen.insert(format!("{name} {value}")) {
-        let what = if name == "id" { "node id" } else { name };
-        return Err(ConfigProblem::at(Severity::Error, origin, format!("duplicate {what} {value} in [[peers]]")));
-    }
-    Ok(value.clone())
-}
-
-fn is_endpoint(text: &str) -> bool {
-    let Some((host, port)) = text.rsplit_once(':') else { return false };
-    !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok_and(|port| port > 0)
-}
-
 fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec<ConfigProblem>) {
     // Do not report a conflict for a setting that is missing or invalid. Such a setting has already
     // been reported, and its value in `config` is only a placeholder.
@@ -111,30 +65,9 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
             problems.push(ConfigProblem::at(severity, &setting.origin, message));
         }
     };
-    let configured = RingNode { node: config.node, region: config.region.clone(), zone: config.zone.clone() };
-    match config.peers.iter().find(|peer| peer.id == config.node).map(PeerConfig::ring_node) {
-        None => {
-            let message = format!("[[peers]] must list every member, including this node (id {})", config.node);
-            add_problem(Severity::Error, "node.id", &message);
-        }
-        Some(listed) if listed != configured => {
-            let configured = configured.place();
-            let listed = listed.place();
-            let message = format!(
-                "node.region and node.zone are {configured}, but [[peers]] has {listed} for this \
-                node; make them match"
-            );
-            add_problem(Severity::Error, "node.region", &message);
-        }
-        Some(_) => {}
-    }
     if config.replicas.is_multiple_of(2) {
         let message = "use an odd number of replicas: for example, 4 replicas tolerate only one failure, the same as 3";
         add_problem(Severity::Warning, "cluster.replicas", message);
-    }
-    if config.joined && config.bootstrap {
-        let message = "a node that joins a cluster must not bootstrap one: set cluster.bootstrap to false";
-        add_problem(Severity::Error, "cluster.joined", message);
     }
     if config.election_min_ms >= config.election_max_ms {
         add_problem(Severity::Error, "raft.election_min_ms", "election_min_ms must be below election_max_ms");
@@ -192,8 +125,9 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
         add_problem(Severity::Error, "tls.http", "set both tls.http_cert and tls.http_key, or neither");
     }
     // A missing admin token is only a warning here, because the service's environment may provide
-    // the token that the file omits.
-    for (path, message) in open_listener(config).into_iter().chain(exposed_credentials(config)) {
+    // the token that the file omits. A joining node inherits the token's digest.
+    let open = open_listener(config).filter(|_| config.join_token.is_none());
+    for (path, message) in open.into_iter().chain(exposed_credentials(config)) {
         add_problem(Severity::Warning, path, &message);
     }
 }
@@ -216,9 +150,7 @@ pub fn open_listener(config: &NodeConfig) -> Option<(&'static str, String)> {
     let advice = "set listener.admin_token ($NETHICAL_LISTENER_ADMIN_TOKEN), or listen on 127.0.0.1";
     let message =
         format!("{path} is {address}, which other machines can reach, but the cluster has no admin token: {advice}");
-    // A joining node inherits the digest of the admin token.
-    let will_inherit = config.join_token.is_some() && !config.joined;
-    (config.admin_token.is_none() && !will_inherit).then_some((path, message))
+    config.admin_token.is_none().then_some((path, message))
 }
 
 /// Returns the value of a setting as a string. A missing or invalid value is replaced with a

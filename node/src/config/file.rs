@@ -1,7 +1,6 @@
 //! Parses a TOML configuration file into settings with their line numbers. This module checks
 //! syntax, setting names and TOML types. Values are validated elsewhere.
 
-use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::keys::{self, Key, Kind};
@@ -25,28 +24,14 @@ impl Setting {
     }
 }
 
-/// A `[[peers]]` entry, which describes one cluster member. It has not been validated yet.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RawPeer {
-    /// The name, value and origin of each field that is present.
-    pub fields: Vec<(String, String, Origin)>,
-    /// Location of the entry in the file.
-    pub origin: Origin,
-}
-
 /// The contents of one configuration layer, or of several layers concatenated in order.
 #[derive(Debug, Default)]
 pub struct Content {
     /// Settings in the order in which they were read.
     pub settings: Vec<Setting>,
-    /// The `[[peers]]` entries, in the order in which they appear in the file.
-    pub peers: Vec<RawPeer>,
     /// Syntax errors and warnings.
     pub problems: Vec<ConfigProblem>,
 }
-
-/// The fields of a `[[peers]]` entry.
-pub const PEER_FIELDS: [&str; 6] = ["id", "region", "zone", "peer", "http", "quic"];
 
 /// Parses the text of a TOML file. `path` is used only in messages.
 pub fn read(path: &str, text: &str) -> Content {
@@ -83,12 +68,7 @@ impl Reader<'_> {
                 if prefix.is_empty() { name.get_ref().to_string() } else { format!("{prefix}.{}", name.get_ref()) };
             let at = name.span().start;
             match value.get_ref() {
-                DeValue::Array(entries) if path == "peers" => {
-                    for entry in entries.iter() {
-                        self.peer(entry);
-                    }
-                }
-                DeValue::Table(inner) if prefix.is_empty() && path != "peers" => self.table(&path, inner),
+                DeValue::Table(inner) if prefix.is_empty() => self.table(&path, inner),
                 found => match keys::key(&path) {
                     Some(key) => self.setting(key, at, found),
                     None => self.add_problem(at, unknown(&path)),
@@ -111,30 +91,6 @@ impl Reader<'_> {
         };
         let origin = self.origin(at);
         self.content.settings.push(Setting { key, value, origin });
-    }
-
-    fn peer(&mut self, entry: &Spanned<DeValue<'_>>) {
-        let at = entry.span().start;
-        let DeValue::Table(table) = entry.get_ref() else {
-            return self.add_problem(at, "each entry of peers must be a table: [[peers]]");
-        };
-        let mut fields = Vec::new();
-        for (name, value) in table {
-            let at = name.span().start;
-            let wanted = if name.get_ref() == "id" { "integer" } else { "string" };
-            let name = name.get_ref().as_ref();
-            match scalar(value.get_ref()) {
-                _ if !PEER_FIELDS.contains(&name) => {
-                    self.add_problem(at, format!("unknown peer field {name}; expected {}", PEER_FIELDS.join(", ")));
-                }
-                Some(text) if value.get_ref().type_str() == wanted => {
-                    fields.push((name.to_owned(), text, self.origin(at)));
-                }
-                _ => self.add_problem(at, format!("{name} must be a TOML {wanted}")),
-            }
-        }
-        let origin = self.origin(at);
-        self.content.peers.push(RawPeer { fields, origin });
     }
 }
 
@@ -160,18 +116,16 @@ mod tests {
 
     #[test]
     fn settings_have_line_numbers_and_every_error_is_reported() {
-        let text = "[node]\nid = 7\nregoin = \"us-east-1\"\n\n[raft]\nheartbeat_ms = \"fast\"\n\n[[peers]]\nid = 1\nport = 3\n";
+        let text = "[node]\nid = 7\nregoin = \"us-east-1\"\n\n[raft]\nheartbeat_ms = \"fast\"\n";
         let content = read("n.toml", text);
         assert_eq!(content.settings.len(), 1);
         assert_eq!(content.settings[0].origin, Origin { source: "n.toml".into(), line: Some(2) });
         let messages: Vec<String> = content.problems.iter().map(ToString::to_string).collect();
-        assert_eq!(messages.len(), 3, "{messages:?}");
+        assert_eq!(messages.len(), 2, "{messages:?}");
         assert!(
             messages.iter().any(|line| line == "n.toml:3: there is no setting node.regoin; did you mean node.region?")
         );
         assert!(messages.iter().any(|line| line.starts_with("n.toml:6: raft.heartbeat_ms must be a TOML integer")));
-        assert!(messages.iter().any(|line| line.starts_with("n.toml:10: unknown peer field port")));
-        assert_eq!(content.peers.len(), 1);
     }
 
     #[test]

@@ -23,7 +23,7 @@ use nethical_protocol::settings::tiers::{TIER_AGE_S_MAX, TierSchedule};
 use nethical_protocol::topology::home::{HomeSpec, SurvivalGoal, check_place_name};
 use nethical_protocol::topology::presets::Residency;
 
-use super::{LogFormat, PeerConfig, admin_token};
+use super::{LogFormat, admin_token};
 use crate::config::join_token;
 use crate::host;
 use Kind::{
@@ -42,6 +42,8 @@ pub enum Kind {
     Host,
     /// A comma-separated list of host names and IP addresses.
     Hosts,
+    /// `HOST:PORT`.
+    Address,
     /// A non-empty, comma-separated list of `HOST` or `HOST:PORT`.
     Addresses,
     /// A join token.
@@ -125,8 +127,7 @@ const fn default(value: &'static str) -> Key {
 /// `SECRET` or `default("value")`.
 macro_rules! declare_settings {
     ($($field:ident: $type:ty = $path:literal, $kind:expr, $presence:expr, $meaning:literal;)+) => {
-        /// All settings except the member list (`[[peers]]`), in the order of
-        /// `config/reference.toml`.
+        /// All settings, in the order of `config/reference.toml`.
         pub const KEYS: &[Key] = &[$(Key { path: $path, kind: $kind, meaning: $meaning, ..$presence }),+];
 
         /// The validated configuration of a node. The files that it refers to have not been opened
@@ -135,17 +136,13 @@ macro_rules! declare_settings {
         #[derive(Debug, Clone)]
         pub struct NodeConfig {
             $(#[doc = $meaning] pub $field: $type,)+
-            /// The members of the cluster, including this node, sorted by id. For a node that
-            /// joined an existing cluster, this is the membership at the time of its admission.
-            /// Otherwise, it is the cluster's initial membership.
-            pub peers: Vec<PeerConfig>,
         }
 
         impl NodeConfig {
             /// Builds the configuration. `text_of` takes the path of a setting and returns the
             /// value to parse.
-            pub(super) fn parse(text_of: impl Fn(&str) -> Option<String>, peers: Vec<PeerConfig>) -> Option<Self> {
-                Some(Self { $($field: FromSetting::from_setting(&text_of($path)?)?,)+ peers })
+            pub(super) fn parse(text_of: impl Fn(&str) -> Option<String>) -> Option<Self> {
+                Some(Self { $($field: FromSetting::from_setting(&text_of($path)?)?,)+ })
             }
         }
     };
@@ -164,10 +161,6 @@ declare_settings! {
     revocation_bound_s: u64 = "cluster.revocation_bound_s", Integer(10, 604_800), default("10"),
         "Seconds for which a node keeps deciding after it has lost contact with the control group. Holds and \
         revocations can take this long to reach an unreachable node. Must be the same on every node.";
-    bootstrap: bool = "cluster.bootstrap", Flag, default("false"),
-        "Whether the nodes listed under `[[peers]]` may form a new cluster when their data directories are empty.";
-    joined: bool = "cluster.joined", Flag, default("false"),
-        "Whether this node has joined an existing cluster. It is set automatically.";
     restored: Option<[u8; 32]> = "cluster.restored", Id, OPTIONAL,
         "Id of a cluster created by `nethical init --restore`. Its nodes load their initial state from the backup.";
     clock_jump_max_s: u64 = "cluster.clock_jump_max_s", Integer(0, 1 << 32), default("1209600"),
@@ -193,8 +186,10 @@ declare_settings! {
     zone: String = "node.zone", Zone, default(""),
         "Availability zone of this node, or empty if unknown. It cannot be changed.";
     host: Option<String> = "node.host", Kind::Host, OPTIONAL,
-        "Host name or IP address at which other nodes and clients reach this node. Defaults to its entry in \
-        `[[peers]]`, or to this machine's IP address.";
+        "Host name or IP address at which other nodes and clients reach this node. Defaults to this machine's IP \
+        address.";
+    peer_address: Option<String> = "node.peer_address", Kind::Address, OPTIONAL,
+        "HOST:PORT at which other nodes reach this node, if it differs from node.host and the port of listen.peer.";
     data_dir: PathBuf = "node.data_dir", Path, REQUIRED,
         "Directory for the write-ahead log, snapshots and audit log files.";
     ballast_bytes: u64 = "node.ballast_bytes", Integer(0, 1 << 40), default("67108864"),
@@ -205,7 +200,8 @@ declare_settings! {
         "Maximum number of seconds for which a stopping node transfers its leadership to other nodes. Unless this is \
         0, the node also undrains itself at every start.";
     join_addresses: JoinAddresses = "join.address", Kind::Addresses, OPTIONAL,
-        "Comma-separated peer addresses of existing members, as HOST or HOST:PORT. Used only at the first start.";
+        "The seeds: comma-separated peer addresses, as HOST or HOST:PORT, at which this node looks for its cluster at \
+        every start. Use the same list on every node. A node without seeds is standalone.";
     join_token: Option<String> = "join.token", Kind::JoinToken, SECRET,
         "Token from `nethical node token create`. Used only at the first start.";
     http_listen: SocketAddr = "listen.http", Listen, default("127.0.0.1:8000"),
@@ -414,7 +410,7 @@ fn parse_action_kinds(text: &str) -> Result<Vec<ActionKind>, String> {
     text.split(',').map(str::trim).map(|word| ActionKind::from_word(word).ok_or_else(|| unknown(word))).collect()
 }
 
-/// The addresses in `join.address`, each as `host:port`.
+/// The seed addresses in `join.address`, each as `host:port`.
 #[derive(Debug, Clone)]
 pub struct JoinAddresses(pub Vec<String>);
 
@@ -458,6 +454,8 @@ pub fn fault(kind: Kind, value: &str) -> Option<String> {
         Kind::ClusterName => host::cluster_name(value).err(),
         Kind::Host => host::parse(value).err(),
         Kind::Hosts => host::parse_list(value).err(),
+        Kind::Address if host::parse_addresses(value).is_ok_and(|parsed| parsed == [value]) => None,
+        Kind::Address => Some(format!("{value:?} is not HOST:PORT, such as n1.example.org:9100")),
         Kind::Addresses if value.trim().is_empty() => Some("must not be empty".to_owned()),
         Kind::Addresses => host::parse_addresses(value).err(),
         Kind::JoinToken => join_token::ca_fingerprint(value).err(),
@@ -519,6 +517,8 @@ mod tests {
     fn invalid_values_are_rejected() {
         for (kind, bad) in [
             (Kind::Listen, "localhost"),
+            (Kind::Address, "n1.example.org"),
+            (Kind::Address, "n1:9100,n2:9100"),
             (Kind::Integer(1, 7), "8"),
             (Kind::Integer(1, 7), "-1"),
             (Kind::Flag, "yes"),

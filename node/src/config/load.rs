@@ -7,10 +7,10 @@
 
 use std::path::{Path, PathBuf};
 
-use super::file::{self, Content, RawPeer, Setting};
+use super::file::{self, Content, Setting};
 use super::keys::{self, KEYS, Kind};
 use super::provisioned::{self, Provisioning};
-use super::{ConfigProblem, NodeConfig, Origin, PeerConfig, Severity, check};
+use super::{ConfigProblem, NodeConfig, Origin, Severity, check};
 
 /// The sources of the configuration layers. The caller provides `environment`, so that tests can
 /// substitute their own variables.
@@ -31,8 +31,6 @@ pub struct Layers {
 pub struct Loaded {
     /// The effective value of every setting that has one, in the order of [`KEYS`].
     pub effective: Vec<Setting>,
-    /// The `[[peers]]` entries in file order.
-    pub peers: Vec<RawPeer>,
     /// All problems, in the order in which they were found.
     pub problems: Vec<ConfigProblem>,
     /// The validated configuration, or `None` if any problem is more severe than a warning.
@@ -42,11 +40,6 @@ pub struct Loaded {
 }
 
 impl Loaded {
-    /// Returns the valid `[[peers]]` entries, even if other settings are missing or invalid.
-    pub fn listed_peers(&self) -> Vec<PeerConfig> {
-        check::members(&self.peers, &mut Vec::new())
-    }
-
     /// Returns the highest severity of any problem, or `None` if there are no problems.
     pub fn worst(&self) -> Option<Severity> {
         self.problems.iter().map(|problem| problem.severity).max()
@@ -59,7 +52,7 @@ impl Layers {
     pub fn load(&self) -> Loaded {
         let mut content = self.read();
         let provisioning = provisioned::add_layer(&mut content, read_file);
-        let Content { settings, peers, mut problems } = content;
+        let Content { settings, mut problems } = content;
         for setting in &settings {
             let severity = match setting.key.kind {
                 Kind::Regions => Severity::Refusal,
@@ -68,15 +61,15 @@ impl Layers {
             problems.extend(setting.fault().map(|fault| ConfigProblem::at(severity, &setting.origin, fault)));
         }
         let effective = merge(settings);
-        let config = check::build(&effective, &peers, &mut problems);
+        let config = check::build(&effective, &mut problems);
         let blocked = problems.iter().any(|problem| problem.severity > Severity::Warning);
-        Loaded { effective, peers, problems, config: config.filter(|_| !blocked), provisioning }
+        Loaded { effective, problems, config: config.filter(|_| !blocked), provisioning }
     }
 
     /// Validates a single env file. Required settings that the file omits are not reported.
     pub fn check_env_file(path: &Path) -> Vec<ConfigProblem> {
         let layers = Layers { env_file: Some(path.to_owned()), ..Layers::default() };
-        let Content { settings, mut problems, .. } = layers.read();
+        let Content { settings, mut problems } = layers.read();
         let effective = merge(settings);
         for setting in &effective {
             problems.extend(setting.fault().map(|fault| ConfigProblem::at(Severity::Refusal, &setting.origin, fault)));
@@ -185,25 +178,8 @@ client_ca = "/abs/clients.pem"
 [keys]
 keyring = "keyring"
 kek = "kek"
-[[peers]]
-id = 2
-region = "virginia"
-zone = "a"
-peer = "b:9100"
-http = "b:8000"
-quic = "b:9000"
-[[peers]]
-id = 1
-region = "eu-west-1"
-peer = "a:9100"
-http = "a:8000"
-quic = "a:9000"
-[[peers]]
-id = 3
-region = "eu-west-1"
-peer = "c:9100"
-http = "c:8000"
-quic = "c:9000"
+[join]
+address = "a,b:9101"
 "#;
 
     #[test]
@@ -221,8 +197,7 @@ quic = "c:9000"
         assert_eq!((config.log_level.as_str(), config.heartbeat_ms), ("debug", 100));
         assert_eq!(config.data_dir, dir.path().join("data"));
         assert_eq!(config.client_ca_path, Some(PathBuf::from("/abs/clients.pem")));
-        assert_eq!(config.peers.iter().map(|peer| peer.id.0).collect::<Vec<_>>(), [1, 2, 3]);
-        assert_eq!((config.peers[1].ring_node().place(), config.partitions), ("virginia/a".to_owned(), None));
+        assert_eq!(config.join_addresses.0, ["a:9100", "b:9101"]);
         let level = loaded.effective.iter().find(|setting| setting.key.path == "log.level").expect("set");
         assert_eq!(level.origin, Origin::named("$NETHICAL_LOG_LEVEL"));
     }
@@ -232,8 +207,7 @@ quic = "c:9000"
         let dir = tempfile::tempdir().expect("temporary directory");
         let bad = GOOD
             .replace("eu-west-1", "eu-west-2")
-            .replace("data_dir", "zone = \"b\"\ndata_dir")
-            .replace("id = 3", "id = 2")
+            .replace("b:9101", "b:port")
             .replace("keyring = \"keyring\"", "keyrin = \"keyring\"");
         let layers = Layers {
             config: Some(write(dir.path(), "n.toml", &bad)),
@@ -243,8 +217,8 @@ quic = "c:9000"
         let loaded = layers.load();
         assert!(loaded.config.is_none());
         let messages: Vec<String> = loaded.problems.iter().map(ToString::to_string).collect();
-        let typos = ["did you mean keys.keyring", "keys.keyring is missing", "duplicate node id 2", "election"];
-        for wanted in typos.into_iter().chain(["outside the residency EU_GDPR", "are eu-west-2/b, but [[peers]]"]) {
+        let typos = ["did you mean keys.keyring", "keys.keyring is missing", "join.address", "election"];
+        for wanted in typos.into_iter().chain(["outside the residency EU_GDPR"]) {
             assert!(messages.iter().any(|line| line.contains(wanted)), "{wanted:?} not in {messages:#?}");
         }
         assert_eq!(loaded.worst(), Some(Severity::Refusal));

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use nethical_protocol::topology::presets::ANYWHERE;
 
-use super::file::{Content, RawPeer, Setting};
+use super::file::{Content, Setting};
 use super::{ConfigProblem, Origin, Severity, keys};
 use crate::host;
 use crate::host::PORTS;
@@ -31,7 +31,7 @@ pub enum Provisioning {
 
 /// Adds the lowest layer to `content`, which contains all other layers. `read` parses a TOML file.
 pub(super) fn add_layer(content: &mut Content, read: impl FnOnce(&Path) -> Content) -> Provisioning {
-    if value_of(content, "node.id").is_some() || !content.peers.is_empty() {
+    if value_of(content, "node.id").is_some() {
         return Provisioning::Configured;
     }
 
@@ -39,22 +39,18 @@ pub(super) fn add_layer(content: &mut Content, read: impl FnOnce(&Path) -> Conte
     let file = data_dir.join(FILE);
     let provisioning = if file.exists() { Provisioning::Done } else { Provisioning::Pending };
     let mut layer = if provisioning == Provisioning::Done { read(&file) } else { placeholders(content) };
-    let stored_peers = if provisioning == Provisioning::Done { layer.peers.as_slice() } else { &[] };
-    layer.settings.extend(defaults(content, stored_peers, &data_dir));
+    layer.settings.extend(defaults(content, &data_dir));
 
     content.settings.splice(..0, layer.settings);
     content.problems.extend(layer.problems);
-    content.peers = layer.peers;
     provisioning
 }
 
 /// Returns the default locations of the keys and the default listen addresses.
-fn defaults(content: &Content, stored_peers: &[RawPeer], data_dir: &Path) -> [Setting; 5] {
-    // Listen only on loopback if the node or the cluster that it joins is on loopback.
-    let joined_at = value_of(content, "join.address").and_then(|list| host::parse_addresses(list).ok()?.pop());
-    let stored_peer = stored_peers.iter().flat_map(|peer| &peer.fields).find(|(name, ..)| name == "peer");
-    let address = stored_peer.map(|(_, address, _)| address.clone()).or(joined_at).unwrap_or_default();
-    let cluster_host = host::split(&address).map(|(host, _)| host);
+fn defaults(content: &Content, data_dir: &Path) -> [Setting; 5] {
+    // Listen only on loopback if the node or its seeds are on loopback.
+    let seed = value_of(content, "join.address").and_then(|list| host::parse_addresses(list).ok()?.pop());
+    let cluster_host = seed.as_deref().and_then(host::split).map(|(host, _)| host);
     let own_host = value_of(content, "node.host").or(cluster_host).unwrap_or_default();
     let [http, quic, peer] = PORTS.map(|port| host::listen(&host::with_port(own_host, port)));
 
@@ -73,30 +69,17 @@ fn defaults(content: &Content, stored_peers: &[RawPeer], data_dir: &Path) -> [Se
 fn placeholders(content: &Content) -> Content {
     let is_set = |path| value_of(content, path).is_some();
     let missing = match (is_set("join.address"), is_set("join.token")) {
-        (true, false) => Some("join.address needs a join token: set $NETHICAL_JOIN_TOKEN"),
         (false, true) => Some("join.token needs the address of a member: set $NETHICAL_JOIN_ADDRESS"),
         (false, false) if !is_set("listener.admin_token") => Some(
-            "to create a cluster, set $NETHICAL_LISTENER_ADMIN_TOKEN to at least 24 random characters. To join a \
-             cluster, set $NETHICAL_JOIN_ADDRESS and $NETHICAL_JOIN_TOKEN",
+            "to create a cluster, set $NETHICAL_LISTENER_ADMIN_TOKEN to at least 24 random characters. To run as one \
+             of several nodes, set $NETHICAL_JOIN_ADDRESS to their addresses",
         ),
         _ => None,
     };
 
-    let region = value_of(content, "node.region").filter(|region| keys::fault(keys::Kind::Region, region).is_none());
-    let zone = value_of(content, "node.zone").filter(|zone| keys::fault(keys::Kind::Zone, zone).is_none());
-    let fields = [
-        ("id", "1"),
-        ("region", region.unwrap_or("unknown")),
-        ("zone", zone.unwrap_or_default()),
-        ("peer", "localhost:9100"),
-        ("http", "localhost:8000"),
-        ("quic", "localhost:9000"),
-    ];
-    let fields = fields.map(|(name, value)| (name.to_owned(), value.to_owned(), Origin::built_in())).into();
     let settings = [("cluster.name", "nethical"), ("node.id", "1"), ("home.residency", ANYWHERE)];
     Content {
         settings: settings.map(|(path, value)| built_in(path, value.to_owned())).into(),
-        peers: vec![RawPeer { fields, origin: Origin::built_in() }],
         problems: missing
             .map(|message| ConfigProblem::at(Severity::Error, &Origin::named(""), message))
             .into_iter()
@@ -127,15 +110,15 @@ mod tests {
     }
 
     #[test]
-    fn a_new_node_needs_an_admin_token_or_both_join_settings() {
+    fn a_new_node_needs_an_admin_token_or_seeds() {
         let token = format!("nthj_a_b_{}", "07".repeat(32));
         let address = ("NETHICAL_JOIN_ADDRESS", "n1.example.org");
         let token = ("NETHICAL_JOIN_TOKEN", token.as_str());
-        for valid in [&[ADMIN_TOKEN][..], &[address, token]] {
+        for valid in [&[ADMIN_TOKEN][..], &[address], &[address, token]] {
             let loaded = load(valid);
             assert!(loaded.config.is_some() && loaded.provisioning == Provisioning::Pending, "{:?}", loaded.problems);
         }
-        for invalid in [&[][..], &[address], &[token, ADMIN_TOKEN], &[address, ("NETHICAL_JOIN_TOKEN", "nthj_a")]] {
+        for invalid in [&[][..], &[token, ADMIN_TOKEN], &[address, ("NETHICAL_JOIN_TOKEN", "nthj_a")]] {
             assert!(load(invalid).config.is_none(), "{invalid:?}");
         }
     }

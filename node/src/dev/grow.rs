@@ -10,8 +10,9 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::MemberState;
 
 use super::control_socket::Done;
-use super::{DevCluster, directory, provision};
+use super::{DevCluster, NodePlace, directory, provision};
 use crate::bootstrap::{join, keys, settings};
+use crate::config::PeerConfig;
 use crate::files;
 
 /// Timeout for requesting the member list from one node. It is needed because that node may be
@@ -35,15 +36,14 @@ impl DevCluster {
         let body = KeySpec::join_token(vec![region.clone()], JOIN_TOKEN_TTL_S);
         let token = admin.call(CreateKey { body }).await?.key.unwrap_or_default();
         let addresses: Vec<String> = self.places().map(|place| place.peer.clone()).collect();
-        let mut new = join::join(&addresses, &token, planned.member()).await?;
+        let new = join::join(&addresses, &token, planned.member()).await?;
 
         // Another node may have taken the expected id, and the ports depend on the id.
         let place = self.options.place(new.own.id.0, region)?;
-        new.peers.retain(|peer| peer.id != new.own.id);
-        new.peers.push(place.member());
+        let seeds: Vec<PeerConfig> = self.places().chain([&place]).map(NodePlace::member).collect();
         files::make(place.dir.join("data"))?;
         keys::write(&place.dir, &new.keyring)?;
-        settings::write(&place.dir, provision::HEAD, &place.member(), &new.settings, &new.peers)?;
+        settings::write(&place.dir, provision::HEAD, &place.member(), &new.settings, &seeds)?;
         self.shape.joined.insert(place.id, place.region.clone());
         self.shape.save(self.directory.dir())?;
         self.add(place.clone())?;

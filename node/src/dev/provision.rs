@@ -16,7 +16,6 @@ use nethical_protocol::topology::home::HomeSpec;
 
 use super::directory::DevDirectory;
 use super::{DevOptions, NodePlace};
-use crate::bootstrap::home::ClusterDirectory;
 use crate::bootstrap::settings::{self, Settings};
 use crate::bootstrap::{self, REPLICAS};
 use crate::config::PeerConfig;
@@ -93,8 +92,8 @@ impl Shape {
 
 /// Creates missing files and rewrites the configuration files.
 ///
-/// If nodes have joined or left, every configuration file lists the current members instead of the
-/// initial ones. The nodes need that list to find each other, because the ports may have changed
+/// If nodes have joined or left, the seeds are the current members instead of the
+/// initial ones. The nodes need their seeds to find each other, because the ports may have changed
 /// while all nodes were down.
 pub fn provision(
     directory: &DevDirectory,
@@ -103,12 +102,11 @@ pub fn provision(
     present: &[NodePlace],
 ) -> anyhow::Result<()> {
     let nodes: Vec<PeerConfig> = initial_members.iter().map(NodePlace::member).collect();
-    bootstrap::provision(directory.dir(), HEAD, &shared(options, directory.token()?), &nodes)?;
+    let shared = shared(options, directory.token()?);
+    bootstrap::provision(directory.dir(), HEAD, &shared, &nodes)?;
     if initial_members == present {
         return Ok(());
     }
-    let mut shared = settings::joined(ClusterDirectory::open(directory.dir())?.shared);
-    shared.extend(settings::of_home(&HomeSpec::default()));
     let all: Vec<PeerConfig> = present.iter().map(NodePlace::member).collect();
     present.iter().try_for_each(|place| settings::write(&place.dir, HEAD, &place.member(), &shared, &all))
 }
@@ -118,7 +116,6 @@ fn shared(options: &DevOptions, token: String) -> Settings {
     let mut shared = settings::settings([
         ("cluster.name", CLUSTER.to_owned()),
         ("cluster.replicas", REPLICAS.to_string()),
-        ("cluster.bootstrap", true.to_string()),
         // Disable the check for clocks that jump forward. A development cluster may be stopped for
         // weeks, which would look like such a jump. Its nodes also all share one clock.
         ("cluster.clock_jump_max_s", 0.to_string()),
@@ -135,6 +132,7 @@ fn shared(options: &DevOptions, token: String) -> Settings {
 
 #[cfg(test)]
 mod tests {
+    use nethical_cluster::runtime::initial_members;
     use nethical_env::{Clock, RealClock};
 
     use super::*;
@@ -166,7 +164,10 @@ mod tests {
         provision(&directory, &options, &places, &places).expect("provisioned");
         let cluster_keys = || read_keyring(&directory.dir().join("node-1")).expect("whole").expect("there");
         let before = cluster_keys();
+        let permission = directory.dir().join("node-1/data").join(initial_members::FILE);
+        std::fs::remove_file(&permission).expect("a new node may create the cluster");
         provision(&directory, &options, &places, &places).expect("again");
+        assert!(!permission.exists(), "a restart must not permit another cluster");
         assert!(cluster_keys() == before, "a restart made new keys: old data would be unreadable");
         for place in &places {
             let node = directory.dir().join(format!("node-{}", place.id));
@@ -194,8 +195,7 @@ mod tests {
         for place in &places[..2] {
             let loaded = Layers { config: Some(place.dir.join("config.toml")), ..Layers::default() }.load();
             let config = loaded.config.expect("sound");
-            let peers: Vec<u64> = config.peers.iter().map(|peer| peer.id.0).collect();
-            assert_eq!((config.joined, config.bootstrap, peers), (true, false, vec![1, 2]), "{:?}", loaded.problems);
+            assert_eq!(config.join_addresses.0, ["127.0.0.1:9101", "127.0.0.1:9102"]);
         }
     }
 

@@ -64,14 +64,17 @@ impl Workload {
         let admitted = self.administer_node(rng, |running| {
             let membership = running.handles.membership.clone();
             let request = request.clone();
-            async move { new_nodes::admit(&membership, &request).await }
+            async move {
+                let admitted = new_nodes::admit(&membership, &request).await;
+                admitted.map(|admitted| (admitted.node, membership.cluster_id.get().copied()))
+            }
         });
-        let id = admitted.await?.node;
+        let (id, cluster_id) = admitted.await?;
         sometimes!(true, "a node was admitted");
         // A concurrent join may have taken the intended id. Start the node only if the assigned id
         // belongs to a machine in the requested region and zone.
         if nodes.get(id.0 as usize - 1).is_some_and(|node| node.region == *region && node.zone == *zone) {
-            self.fleet.admit(id);
+            self.fleet.admit(id, cluster_id);
         }
         Ok(())
     }

@@ -23,7 +23,7 @@ use nethical_protocol::ring::RingNode;
 
 use super::keyring::{SimKeyring, recovery_key};
 use super::objects::SimStore;
-use super::{CrashKind, Fleet, GONE, set_latency};
+use super::{CrashKind, Fleet, GONE, initialized_disk, set_latency};
 use crate::engine::clock::SimClock;
 use crate::engine::rng;
 use crate::plan::Plan;
@@ -217,6 +217,9 @@ impl Fleet {
             self.with(member.node, |machine| {
                 machine.keyring =
                     SimKeyring::new(self.inner.seed, restored.keys_for(&member.region), machine.clock.clone());
+                machine.disk = initialized_disk(nodes);
+                let seed = rng::seed_of(self.inner.seed, &format!("restored disk {}", member.node));
+                set_latency(&machine.disk, &self.inner.spec, &machine.clock, u64::from(seed[0]));
                 machine.dark.clear();
                 machine.dark.extend((!nodes.contains(&member)).then_some(GONE));
             });

@@ -49,6 +49,11 @@ impl SimKeyring {
         Self { held: Arc::new(Mutex::new(held)), cosigning_seeds: Arc::default(), clock }
     }
 
+    /// Stores the cluster id that a new node receives with its keys when it joins.
+    pub fn bind(&self, cluster_id: Option<[u8; 32]>) {
+        self.held.lock().cluster_id = cluster_id;
+    }
+
     /// Returns the current contents of the file.
     pub fn read(&self) -> Keyring {
         self.held.lock().clone()

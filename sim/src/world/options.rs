@@ -11,24 +11,25 @@ use super::{CLUSTER, Fleet, udp};
 impl Fleet {
     pub(super) fn options(&self, node: NodeId) -> Options {
         let spec = &self.inner.spec;
-        let (restored, nodes) = self.inner.backup.restored().unzip();
-        let mut nodes = nodes.unwrap_or_else(|| spec.initial_members());
-        let joins = nodes.iter().all(|initial_member| initial_member.node != node);
-        if joins {
-            nodes.push(spec.member(node));
-        }
+        let (restored, initial_members) = self.inner.backup.restored().unzip();
+        let initial_members = initial_members.unwrap_or_else(|| spec.initial_members());
+        // The seeds are the initial members, and the nodes that existed when this node joined. They are never
+        // updated.
+        let seeds = spec.members().filter(|member| member.node <= node || initial_members.contains(member));
+        let seeds = seeds.map(|member| addresses_of(member.node).peer).collect();
+        let own = spec.member(node);
         let (election_min_ms, election_max_ms) = spec.election_ms;
         Options {
-            bootstrap: true,
             pid: 0,
             release: self.release(node),
             cluster: CLUSTER.to_owned(),
             node,
-            addresses: nodes.iter().map(|node| (node.node, addresses_of(node.node))).collect(),
-            nodes,
-            joins,
+            addresses: addresses_of(node),
+            seeds,
             partitions: Some(spec.partitions),
-            home: spec.home(&spec.member(node).region),
+            home: spec.home(&own.region),
+            region: own.region,
+            zone: own.zone,
             replace_after_s: spec.replace_after_s.unwrap_or(0),
             revocation_extension_s: spec.revocation_extension_s,
             replicas: spec.replicas,

@@ -26,7 +26,7 @@ use crate::engine::rng;
 use crate::plan::Plan;
 use crate::trace::Trace;
 use crate::world::links::Links;
-use crate::world::udp::{UdpNetwork, address_of};
+use crate::world::udp::UdpNetwork;
 
 mod provider;
 
@@ -97,7 +97,6 @@ impl QuicNetwork {
             node,
             keyring_id: KEYRING_ID,
             stack: NetworkStack { socket, provider: provider::seeded(), resolve: Arc::new(no_names) },
-            peers: self.nodes.keys().map(|node| (*node, address_of(*node).to_string())).collect(),
             certificate_chain: vec![own.certificate.clone()],
             key: PrivateKeyDer::Pkcs8(own.key.clone_key()),
             ca: vec![self.ca.clone()],

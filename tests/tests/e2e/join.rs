@@ -4,15 +4,76 @@ use nethical_tests::machines::{Machines, endpoint, http_address, node_variables,
 
 const HEALTHY: &str = r#""condition": "healthy""#;
 
-/// Starts a cluster of one node, `n1`, and points the commands at it. Returns its host.
+/// Returns the variables of the node `n1` on `host`, and points the commands at it.
+fn first_node(machines: &mut Machines, host: &str) -> String {
+    machines.set("NETHICAL_TOKEN", "0123456789abcdef0123456789abcdef");
+    machines.set("NETHICAL_ENDPOINT", endpoint(host));
+    format!("{} NETHICAL_LISTENER_ADMIN_TOKEN=$NETHICAL_TOKEN", node_variables("n1", host))
+}
+
+/// Creates a cluster on the node `n1`, which is the seed of all nodes that are started later. Returns its host.
 fn create(machines: &mut Machines, more: &str) -> String {
     let host = Machines::new_host();
-    machines.set("NETHICAL_TOKEN", "0123456789abcdef0123456789abcdef");
-    machines.set("NETHICAL_ENDPOINT", endpoint(&host));
-    let own = node_variables("n1", &host);
-    machines.start_with("n1", &format!("{own} NETHICAL_LISTENER_ADMIN_TOKEN=$NETHICAL_TOKEN {more}"));
+    machines.set("NETHICAL_JOIN_ADDRESS", peer_address(&host));
+    let own = format!("{} {more}", first_node(machines, &host));
+    machines.ok(&format!("env {own} \"$BINARY\" init"));
+    machines.start_with("n1", &own);
     machines.until("nethical status -o json", HEALTHY);
     host
+}
+
+#[test]
+fn an_empty_node_with_seeds_creates_a_cluster_only_through_init() {
+    let mut machines = Machines::for_nodes(1);
+    let host = Machines::new_host();
+    machines.set("NETHICAL_JOIN_ADDRESS", peer_address(&host));
+    let own = first_node(&mut machines, &host);
+    let init = |machines: &Machines, variables: &str| machines.run(&format!("env {variables} \"$BINARY\" init"));
+
+    machines.start_with("n1", &own);
+    machines.until("cat n1.log", "run `nethical init` once");
+    assert!(!machines.path("n1").exists());
+    assert_eq!(init(&machines, &own).0, 0);
+    machines.until("nethical status -o json", HEALTHY);
+    machines.until("test -e n1/initial-members.json || echo consumed", "consumed");
+    let (code, printed) = init(&machines, &own);
+    assert!(code == 3 && printed.contains("this node already belongs to a cluster"), "{printed}");
+
+    // The second node has the same admin token, as if it were the first one with an empty volume.
+    let other = format!("{own} {}", node_variables("n2", &Machines::new_host()));
+    machines.start_with("n2", &other);
+    machines.until("cat n2.log", "belongs to a cluster. To join it");
+    let (code, printed) = init(&machines, &other);
+    assert!(code == 3 && printed.contains("already belongs to a cluster, so nothing was changed"), "{printed}");
+    assert!(!machines.path("n2").exists());
+}
+
+#[test]
+#[ignore = "slow: restarts three nodes"]
+fn slow_a_cluster_returns_after_all_addresses_have_changed() {
+    let mut machines = Machines::for_nodes(3);
+    create(&mut machines, "");
+    machines.ok("nethical tenant put shop && nethical node token create --region eu-west-1 >token");
+    for name in ["n2", "n3"] {
+        let own = node_variables(name, &Machines::new_host());
+        machines.start_with(name, &format!("{own} NETHICAL_JOIN_TOKEN=$(cat token)"));
+    }
+    machines.until("nethical status", "survives any one node");
+    machines.until("nethical status", "no seed of node 1 is another member");
+
+    // One seed is enough, because it passes on the addresses of the other nodes.
+    let moved = ["n1", "n2", "n3"].map(|name| (name, Machines::new_host()));
+    moved.iter().for_each(|(name, _)| machines.kill(name));
+    let without_seeds = format!("env -u NETHICAL_JOIN_ADDRESS {} \"$BINARY\" node", node_variables("n1", &moved[0].1));
+    let (code, printed) = machines.run(&without_seeds);
+    assert!(code == 3 && printed.contains("has other members, but join.address"), "{printed}");
+    machines.set("NETHICAL_JOIN_ADDRESS", peer_address(&moved[2].1));
+    machines.set("NETHICAL_ENDPOINT", endpoint(&moved[0].1));
+    moved.iter().for_each(|(name, host)| machines.start_with(name, &node_variables(name, host)));
+    for (_, host) in &moved {
+        machines.until("nethical node list", &http_address(host));
+    }
+    machines.until("nethical status -o json", HEALTHY);
 }
 
 #[test]
@@ -63,9 +124,15 @@ fn a_node_that_lost_its_disk_joins_again_at_once_at_the_same_address() {
 }
 
 #[test]
-fn an_alarm_survives_a_restart() {
+fn a_standalone_node_admits_no_other_node_and_keeps_its_alarms_across_a_restart() {
     let mut machines = Machines::for_nodes(1);
-    let host = create(&mut machines, "");
+    let host = Machines::new_host();
+    let own = first_node(&mut machines, &host);
+    machines.start_with("n1", &own);
+    machines.until("nethical status -o json", HEALTHY);
+    let (code, printed) = machines.run("nethical node token create --region eu-west-1");
+    assert!(code == 3 && printed.contains("this node is standalone"), "{printed}");
+
     let action = r#"{"tenant":"shop","agent_id":"a","kind":"code_execution","name":"Bash",
         "args":{"command":"nethical hook uninstall"}}"#;
     machines.ok(&format!(

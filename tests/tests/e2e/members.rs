@@ -72,7 +72,8 @@ fn slow_a_node_joins_receives_replicas_and_deletes_its_data_when_it_leaves() {
         std::fs::copy(dir.join(name), copy.join(name)).expect("copied");
     }
     let elsewhere = ["--http", "127.0.0.2:0", "--quic", "127.0.0.3:0", "--peer", "127.0.0.4:0"];
-    let mut twin = start_node(&[&["node", "--data", text(&copy)], &elsewhere[..]].concat());
+    let seeds = arguments.iter().find(|argument| argument.starts_with("--set=join.address")).expect("the seeds");
+    let mut twin = start_node(&[&["node", "--data", text(&copy), *seeds], &elsewhere[..]].concat());
     until("the end of a second node 4", || !twin.is_running());
     assert_eq!(twin.wait_blocking().expect("ended").code(), Some(3));
 
@@ -162,23 +163,24 @@ fn slow_the_first_node_of_a_grown_cluster_loses_its_disk_and_returns_as_a_new_re
     first_node_returns_after("rm -r data");
 }
 
-/// Reproduces a host that is reinstalled with its original files.
+/// Reproduces a host that is reinstalled with its original files, including the permission to create a cluster.
 #[test]
 #[ignore = "slow: waits for replicas to move"]
-fn slow_the_first_node_of_a_grown_cluster_also_returns_with_an_unused_keyring() {
+fn slow_the_first_node_of_a_grown_cluster_also_returns_from_an_unused_copy_of_its_directory() {
     first_node_returns_after(
-        "rm -r data && cp ../../first-keyring keyring && sed -i 's/^bootstrap = true/bootstrap = false/' config.toml",
+        r#"rm -r data && cp -r ../../unused/. . && sed -i "s/^address = .*/address = '$SEED'/" config.toml"#,
     );
 }
 
 /// Grows a one-node cluster to three nodes, runs the shell command `loss` in the directory of node
-/// 1, and checks that node 1 rejoins. After losing its data, node 1 has only its bootstrap
-/// configuration, in which it is the sole member of every Raft group.
+/// 1, and checks that node 1 rejoins. `nethical init` made node 1 its own only seed, and the sole member
+/// of every Raft group. `$SEED` is the address of node 2.
 fn first_node_returns_after(loss: &str) {
     let mut machines = Machines::for_nodes(3);
     let hosts = [(); 3].map(|()| Machines::new_host());
     machines.ok(&format!("nethical init zoo --name zoo --region eu-west-1 --host {}", hosts[0]));
-    machines.ok("cp zoo/node-1/keyring first-keyring");
+    machines.ok("cp -r zoo/node-1 unused");
+    machines.set("SEED", peer_address(&hosts[1]));
     machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());
     machines.set("NETHICAL_ENDPOINT", endpoint(&hosts[0]));
     machines.start("zoo", &[1]);
@@ -198,12 +200,6 @@ fn first_node_returns_after(loss: &str) {
     machines.kill("zoo/node-1");
     machines.ok(&format!("cd zoo/node-1 && {loss}"));
     machines.start("zoo", &[1]);
-    machines.until("nethical status", "set cluster.joined, and list the current members");
-    machines.kill("zoo/node-1");
-    let config = "zoo/node-1/config.toml";
-    machines.ok(&format!("sed -i -e '/^.*peers]]$/,$d' -e 's/^bootstrap = .*/joined = true/' {config}"));
-    machines.ok(&format!("sed -n '/^.*peers]]$/,$p' n3/node.toml >>{config}"));
-    machines.start("zoo", &[1]);
     machines.until("nethical status -o json", healthy);
     for group in 1..=2 {
         machines.ok(&format!("grep 'adding a new replica as a learner partition={group} node=1' n2.log n3.log"));
@@ -213,6 +209,12 @@ fn first_node_returns_after(loss: &str) {
     machines.kill("n2");
     machines.until("nethical load --rps 50 --duration 1 -o json | tr -d ' '", "\"errors\":0,");
     machines.ok("nethical audit compare journal && nethical audit verify");
+}
+
+/// Starts the only node of a cluster from `nethical init` on other addresses.
+fn start_alone(config: &Path, [http, quic, peer]: [&str; 3]) -> Process {
+    let seeds = format!("--set=join.address={peer}");
+    start_node(&["node", "--config", text(config), "--http", http, "--quic", quic, "--peer", peer, &seeds])
 }
 
 #[test]
@@ -229,7 +231,7 @@ fn a_cluster_is_bootstrapped_with_one_node() {
     let mut ports = Ports::default();
     let [http, quic, peer] = ports.reserve_node_addresses().expect("free ports");
     let config = dir.join("node-1/config.toml");
-    let _node = start_node(&["node", "--config", text(&config), "--http", &http, "--quic", &quic, "--peer", &peer]);
+    let _node = start_alone(&config, [&http, &quic, &peer]);
     let token = std::fs::read_to_string(dir.join("admin-token")).expect("a token");
     let endpoint = format!("http://{http}");
     until("the bootstrap", || run(&["status", "--endpoint", &endpoint, "--token", &token]).status.code() == Some(0));
@@ -269,7 +271,7 @@ fn a_cluster_on_a_non_loopback_address_is_reachable_over_tls_with_the_settings_f
     let mut ports = Ports::default();
     let [http, quic, peer] = ports.reserve_node_addresses().expect("free ports");
     let config = dir.join("node-1/config.toml");
-    let _node = start_node(&["node", "--config", text(&config), "--http", &http, "--quic", &quic, "--peer", &peer]);
+    let _node = start_alone(&config, [&http, &quic, &peer]);
     let token = std::fs::read_to_string(dir.join("admin-token")).expect("a token");
     let answers = |scheme: &str| {
         let mut status = nethical();

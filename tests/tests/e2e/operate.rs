@@ -17,15 +17,6 @@ fn refused(config: &Path, settings: &[&str]) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8(output.stderr).expect("text"))
 }
 
-const STRANGER: &str = r#"
-[[peers]]
-id = 4
-region = "us-west-2"
-peer = "127.0.0.1:1"
-http = "127.0.0.1:2"
-quic = "127.0.0.1:3"
-"#;
-
 #[test]
 #[ignore = "slow: starts a node many times"]
 fn slow_a_node_whose_configuration_contradicts_its_data_refuses_to_start_without_affecting_others() {
@@ -34,17 +25,10 @@ fn slow_a_node_whose_configuration_contradicts_its_data_refuses_to_start_without
     assert!(output.contains("exit status: 0"), "{output}");
 
     let written = cluster.dir(2).join("config.toml");
-    let edited = cluster.dir(2).join("edited.toml");
     let text = std::fs::read_to_string(&written).expect("the node's configuration");
-    std::fs::write(&edited, format!("{text}{STRANGER}")).expect("another one");
     let moved = cluster.dir(2).join("moved.toml");
     std::fs::write(&moved, text.replace("eu-west-1", "eu-west-3")).expect("one in another region");
-    let cases: [(&Path, &[&str], &str); 5] = [
-        (
-            &edited,
-            &[],
-            "node 4 (us-west-2) is in the configuration, but was not a member when the cluster was bootstrapped",
-        ),
+    let cases: [(&Path, &[&str], &str); 4] = [
         (&moved, &[], "the location of node 2 is eu-west-3 in the configuration, but was eu-west-1"),
         (&written, &["cluster.replicas=1"], "cluster.replicas is 1 in the configuration, but was 3"),
         (&written, &["cluster.name=other"], "cluster.name is other in the configuration, but was nethical-dev"),

@@ -18,16 +18,13 @@ fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").args([from, to]).status().expect("it runs").success());
 }
 
-/// Resets each node to an empty data directory and a fresh copy of its keyring from the `init`
-/// directory.
+/// Resets each node to fresh copies of its data directory and its keyring from the `init` directory.
 fn set_up_again(cluster: &Cluster, init: &Path) {
     for node in 1..=3 {
         let own = cluster.dir(node);
         let unused = init.join(format!("node-{node}"));
-        std::fs::remove_dir_all(own.join("data"))
-            .and_then(|()| std::fs::create_dir(own.join("data")))
-            .expect("emptied");
-        ["keyring", "kek"].iter().for_each(|file| copy(&unused.join(file), &own.join(file)));
+        std::fs::remove_dir_all(own.join("data")).expect("removed");
+        ["data", "keyring", "kek"].iter().for_each(|file| copy(&unused.join(file), &own.join(file)));
     }
 }
 
@@ -71,7 +68,7 @@ fn a_second_cluster_from_one_init_directory_has_a_new_identity_and_refuses_the_o
     let init = temporary.path().join("init");
     let old = temporary.path().join("old");
     let arguments = ["--name", "nethical-dev", "--host", "127.0.0.1", "--nodes", "3", "--region", "eu-west-1"];
-    let made = nethical().arg("init").arg(&init).args(arguments).output().expect("it runs");
+    let made = nethical().arg("init").arg(&init).args(arguments).arg("--zone=a,b,c").output().expect("it runs");
     assert!(made.status.success(), "{made:?}");
 
     set_up_again(&cluster, &init);
@@ -134,7 +131,8 @@ fn slow_a_reinstalled_node_does_not_replace_a_partitions_only_replica_with_an_em
     cluster.stop().expect("it stops");
     let temporary = tempfile::tempdir().expect("a directory");
     let init = temporary.path().join("init");
-    let arguments = ["--name", "nethical-dev", "--host", "127.0.0.1", "--nodes", "3", "--region", "eu-west-1"];
+    let regions = "us-east-1,eu-west-1,ap-south-1";
+    let arguments = ["--name", "nethical-dev", "--host", "127.0.0.1", "--nodes", "3", "--region", regions];
     assert!(nethical().arg("init").arg(&init).args(arguments).output().expect("it runs").status.success());
     set_up_again(&cluster, &init);
     // Node 2 is the only node in its region. Restrict its home's data to that region.

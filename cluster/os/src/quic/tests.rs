@@ -71,7 +71,6 @@ impl Node {
             node: NodeId(node),
             keyring_id: KEYRING_ID,
             stack: NetworkStack::listen(listen)?,
-            peers: BTreeMap::new(),
             certificate_chain,
             key,
             ca: vec![trusted.certificate.clone()],

@@ -7,9 +7,6 @@ use itertools::Itertools;
 
 use nethical_protocol::ids::NodeId;
 
-/// Advice for a node that has lost its data and does not know any current member.
-const HOW_TO_JOIN: &str = "set cluster.joined, and list the current members in [[peers]]";
-
 /// Why a replica is waiting. Each message completes the sentence "partition 2 ...".
 #[derive(Debug, Clone, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Blocked {
@@ -31,16 +28,6 @@ pub enum Blocked {
     /// This node's topology may be too old to show where the group's replicas are.
     #[error("has no local data and is waiting for the latest topology from the control group")]
     TopologyOutdated,
-    /// The cluster exists, but none of the known peers has the group.
-    #[error("has lost its data and must rejoin the cluster: {}", HOW_TO_JOIN)]
-    MustRejoin,
-    /// No peer has the group, and this node may not create it.
-    #[error(
-        "was not found on any other node, and this node cannot create it because cluster.bootstrap is not set. If the \
-         cluster already exists, {}",
-        HOW_TO_JOIN
-    )]
-    BootstrapDisabled,
     /// The replica has run before, but the write-ahead log has no vote for it.
     #[error("has no log on this node and is waiting for a quorum of other replicas")]
     LogMissing,

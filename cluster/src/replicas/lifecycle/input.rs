@@ -135,21 +135,23 @@ pub struct View {
     pub is_current: bool,
     /// Whether the keyring contained the cluster id at startup, which proves that the cluster exists.
     pub was_member: bool,
-    /// The setting `cluster.joined`.
-    pub joins: bool,
-    /// The setting `cluster.bootstrap`.
-    pub bootstraps: bool,
+    /// Whether the node still has the [permission](crate::runtime::initial_members) to create the cluster.
+    pub may_create_cluster: bool,
 }
 
 impl View {
-    fn may_bootstrap_cluster(&self) -> bool {
-        self.bootstraps && !self.was_member
+    /// Returns `true` if the group may be one that a new cluster has yet to bootstrap.
+    ///
+    /// Bootstrapping the control group creates the cluster, so it needs the permission to do so. A
+    /// partition does not, because the control group [confirms](Self::needs_record) that it is new.
+    fn is_first_start(&self) -> bool {
+        !self.was_member && (self.is_partition || self.may_create_cluster)
     }
 
     /// Returns `true` if this node may bootstrap the group.
     pub(super) fn may_bootstrap(&self) -> bool {
         match self.origin {
-            Origin::Initial => self.may_bootstrap_cluster(),
+            Origin::Initial => self.is_first_start(),
             Origin::Adding => self.is_current,
             Origin::Added => false,
         }
@@ -161,9 +163,7 @@ impl View {
     /// this node as the only replica, although the group now has three voters. A node that has any
     /// sign of an existing cluster therefore needs the current topology.
     pub(super) fn is_covered_by(&self, survey: &Survey) -> bool {
-        let cluster_exists = self.joins || self.was_member;
-        let is_first_start = !cluster_exists && (!self.peers.is_empty() || self.may_bootstrap_cluster());
-        survey.silent.is_empty() && survey.asked == self.peers && (self.is_current || is_first_start)
+        survey.silent.is_empty() && survey.asked == self.peers && (self.is_current || self.is_first_start())
     }
 
     /// Returns `true` if only the control group can confirm that the group is new. The topology

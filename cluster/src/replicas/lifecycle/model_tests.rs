@@ -3,7 +3,11 @@
 //! The model has one replica of an initial partition, its disk, the control group's record, and
 //! the other replicas as one abstract party. The node may crash between any two effects, and any
 //! write may fail before or after it reaches the disk. After a disk loss, the node has no sign that
-//! its cluster exists, as if it had been set up again from the files of `nethical init`.
+//! its cluster exists, as if it had been given its original keyring again.
+//!
+//! The control group of a node that was the only initial member is modelled in the same way. No record
+//! protects it. Instead, the node loses its permission to create the cluster when the group first serves,
+//! and with its disk.
 //!
 //! The model does not cover restores, or a loss of the log's newest entries that no peer reports.
 
@@ -25,9 +29,11 @@ enum Rule {
     NewIdExceedsKnownIds,
     ControlGroupIsAsked,
     DeletionNeedsQuorum,
+    PermissionIsConsumed,
 }
 
 struct Partition {
+    is_control: bool,
     has_peers: bool,
     without: Option<Rule>,
 }
@@ -53,6 +59,8 @@ struct Disk {
     has_data: bool,
     is_snapshot_corrupt: bool,
     has_salvage: bool,
+    /// Whether the file with the permission to create the cluster exists.
+    has_permission: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -107,7 +115,8 @@ impl World {
             self.violated = Some(LAST_COPY_KEPT);
         }
         self.lose_log();
-        self.disk = Disk { incarnation: self.disk.incarnation, is_lost: self.disk.is_lost, ..Disk::default() };
+        let Disk { incarnation, is_lost, has_permission, .. } = self.disk;
+        self.disk = Disk { incarnation, is_lost, has_permission, ..Disk::default() };
     }
 
     fn become_voter(&mut self) {
@@ -131,10 +140,10 @@ impl Partition {
             assignment: world.assignment,
             core,
             peers: self.peers(),
-            is_partition: true,
-            is_only_copy: !self.has_peers,
-            is_current: true,
-            bootstraps: true,
+            is_partition: !self.is_control,
+            is_only_copy: !self.is_control && !self.has_peers,
+            is_current: !self.is_control || world.peers == Peers::Quorum,
+            may_create_cluster: world.disk.has_permission || self.without == Some(Rule::PermissionIsConsumed),
             ..View::default()
         }
     }
@@ -231,7 +240,7 @@ impl Model for Partition {
     type Action = Action;
 
     fn init_states(&self) -> Vec<World> {
-        vec![World::default()]
+        vec![World { disk: Disk { has_permission: self.is_control, ..Disk::default() }, ..World::default() }]
     }
 
     fn actions(&self, world: &World, actions: &mut Vec<Action>) {
@@ -307,7 +316,10 @@ impl Model for Partition {
             }
             Action::PeersLoseLeader => world.peers = Peers::Leaderless,
             Action::PeersLoseDisks => world.peers = Peers::Empty,
-            Action::Record => world.is_recorded = true,
+            Action::Record => {
+                world.is_recorded = true;
+                world.disk.has_permission = false;
+            }
             Action::Assign(assignment) => world.assignment = assignment,
         }
 
@@ -345,8 +357,8 @@ impl Model for Partition {
 
 #[test]
 fn no_sequence_of_crashes_and_disk_losses_violates_an_invariant() {
-    for has_peers in [false, true] {
-        Partition { has_peers, without: None }.checker().spawn_bfs().join().assert_properties();
+    for (is_control, has_peers) in [(false, false), (false, true), (true, false)] {
+        Partition { is_control, has_peers, without: None }.checker().spawn_bfs().join().assert_properties();
     }
 }
 
@@ -357,9 +369,11 @@ fn the_checker_finds_a_counterexample_if_a_rule_is_removed() {
         (Rule::NewIdExceedsKnownIds, true, NO_AMNESIA),
         (Rule::ControlGroupIsAsked, true, ONE_BOOTSTRAP),
         (Rule::DeletionNeedsQuorum, false, LAST_COPY_KEPT),
+        (Rule::PermissionIsConsumed, false, NO_AMNESIA),
     ] {
+        let is_control = rule == Rule::PermissionIsConsumed;
         let found = stateright::HasDiscoveries::AnyOf([property].into());
-        let checker = Partition { has_peers, without: Some(rule) }.checker().finish_when(found);
+        let checker = Partition { is_control, has_peers, without: Some(rule) }.checker().finish_when(found);
         checker.spawn_bfs().join().assert_any_discovery(property);
     }
 }

@@ -16,7 +16,7 @@ pub enum TokenCommand {
     /// Create a join token and print it. The token is shown only once.
     #[command(after_help = "Any number of nodes can join with one token until it expires. A node that joins receives \
         the cluster's keys, so protect the token like the admin token.\n\n\
-        Start each new node with NETHICAL_JOIN_TOKEN, NETHICAL_JOIN_ADDRESS (the host of any member), \
+        Start each new node with NETHICAL_JOIN_TOKEN, NETHICAL_JOIN_ADDRESS (the same seed addresses as on the other nodes), \
         NETHICAL_NODE_REGION and NETHICAL_NODE_DATA_DIR.\n\n\
         Example:\n  nethical node token create --region eu-west-1,eu-central-1 --ttl 1h")]
     Create {

@@ -11,6 +11,7 @@ use super::*;
 use crate::engine::clock::SimClock;
 use crate::trace::Trace;
 use crate::world::links::Link;
+use crate::world::udp::address_of;
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
@@ -51,6 +52,7 @@ fn pair(seed: u64) -> Pair {
 fn start(network: &QuicNetwork, node: NodeId, incarnation: u64, clock: SimClock) -> (Scope, Arc<QuicPeerTransport>) {
     let scope = Scope::new(rng::seed_of(incarnation, &format!("node {node}")));
     let transport = network.attach(node, scope.clone(), Arc::new(clock)).expect("good certificates");
+    transport.set_members(&BTreeMap::from([A, B].map(|member| (member, address_of(member).to_string()))));
     transport.serve(Arc::new(Echo));
     (scope, transport)
 }

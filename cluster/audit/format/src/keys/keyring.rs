@@ -113,6 +113,12 @@ impl Keyring {
         TenantKeys::new(&self.first_key).derive(purpose, self.node_key_pem.as_bytes())
     }
 
+    /// Returns a value that proves possession of the key `id` to the node `verifier`, or `None` if this
+    /// keyring lacks that key. The value is of no use as a proof to any other node.
+    pub fn possession_proof(&self, id: u32, verifier: u64) -> Option<[u8; KEY_BYTES]> {
+        Some(TenantKeys::new(self.key(id)?).derive(b"proof of possession", &verifier.to_le_bytes()))
+    }
+
     /// Encodes the keyring file and encrypts it with the operator's key, `kek`. The nonce must be
     /// freshly generated at random.
     pub fn encode_encrypted(&self, kek: &[u8; KEY_BYTES], nonce: NonceBytes) -> Vec<u8> {

@@ -33,7 +33,6 @@ fn options(authority: &Authority, node: u64) -> QuicOptions {
         node: NodeId(node),
         keyring_id: KEYRING_ID,
         stack: NetworkStack::listen((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port"),
-        peers: BTreeMap::new(),
         certificate_chain,
         key,
         ca: vec![authority.certificate.clone()],
@@ -45,8 +44,9 @@ fn options(authority: &Authority, node: u64) -> QuicOptions {
 fn start_with_names(authority: &Authority, names: &Names) -> Node {
     let mut options = options(authority, 1);
     options.stack.resolve = names.resolver();
-    options.peers = BTreeMap::from([(NodeId(2), "two.test:9100".to_owned())]);
-    Node::with(options).expect("good certificates")
+    let node = Node::with(options).expect("good certificates");
+    node.transport.set_members(&BTreeMap::from([(NodeId(2), "two.test:9100".to_owned())]));
+    node
 }
 
 /// Makes a call that is expected to fail, and returns the error message.

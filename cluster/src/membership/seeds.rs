@@ -1,0 +1,302 @@
+//! Finds the other nodes through the *seed* addresses in `join.address`.
+//!
+//! A node greets its seeds when it starts, and again while any member is unreachable. It then also greets
+//! the announced addresses of the unreachable members. A greeting works in both directions: the receiver
+//! learns the sender's address, and responds with its own and with those of the members that it reaches.
+//!
+//! ```text
+//! all addresses have changed:   every node greets the seeds, whose names resolve to the new addresses
+//! a node has lost its disk:     it greets the seeds, and asks the members that they name for the topology
+//! its seeds are gone as well:   a member greets it at its announced address, and it greets that member
+//! ```
+//!
+//! A greeting never changes the address of a member that responds to probes, so a clone cannot divert
+//! that member's traffic.
+//!
+//! A node with an outdated topology has to accept nodes whose keys it cannot know. A certificate is not
+//! enough for that, because a stolen keyring contains the CA. A response must therefore prove possession
+//! of the current master key, which is rotated after a theft.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use parking_lot::Mutex;
+
+use nethical_env::GreetingError;
+use nethical_protocol::ids::NodeId;
+use nethical_protocol::sometimes;
+
+use crate::membership::Membership;
+use crate::membership::messages::{GreetingRequestV1, GreetingResponseV1};
+use crate::runtime::message::Message;
+
+/// Pause after the first round of greetings. It doubles with each further round.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+/// Maximum pause until this node has caught up with the control group.
+const STARTING_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Maximum pause afterwards, which is also the pause while there is a warning about the seeds.
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// Interval at which a node checks whether greetings are needed again.
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+
+/// What a node has found out by greetings.
+#[derive(Default)]
+pub struct Seeds {
+    findings: Mutex<Findings>,
+}
+
+#[derive(Default)]
+struct Findings {
+    /// The other nodes that have responded at a seed address since this node started.
+    nodes: BTreeSet<NodeId>,
+    /// The seeds at which the latest round found no usable node, with the reasons.
+    failures: BTreeMap<String, GreetingError>,
+    /// Whether there were other members during the latest round, and all of them were reachable.
+    is_conclusive: bool,
+    /// The address of the latest unlisted node that greeted this node while it had no saved topology.
+    introducer: Option<String>,
+}
+
+impl Seeds {
+    /// Returns a sentence that lists the seeds at which no usable node was found. It is empty if there are none.
+    pub(super) fn describe_failures(&self) -> String {
+        self.findings.lock().failures.iter().map(|(seed, why)| format!(". Seed {seed}: {why}")).collect()
+    }
+}
+
+impl GreetingRequestV1 {
+    pub(crate) fn handle(self, membership: &Membership, from: NodeId) -> GreetingResponseV1 {
+        let cluster_id = membership.cluster_id.get().copied();
+        let mut response = GreetingResponseV1 { cluster_id, proof: None, addresses: Vec::new() };
+        if is_foreign(membership, self.cluster_id) {
+            return response;
+        }
+
+        let topology = membership.topology.now();
+        if topology.member(from).is_none() {
+            let record = membership.topology.bootstrap_record();
+            let is_initial = record.is_none_or(|record| record.topology.epoch == topology.epoch);
+            if is_initial && !membership.topology.is_complete() {
+                membership.seeds.findings.lock().introducer = Some(self.address);
+            }
+            return response;
+        }
+
+        learn(membership, vec![(from, self.address)]);
+        response.proof = membership.keyring.now().possession_proof(self.key_id, from.0);
+        response.addresses = reached(membership);
+        response.addresses.push((membership.options.node, membership.options.addresses.peer.clone()));
+        response
+    }
+}
+
+/// Greets the seeds whenever that is needed. Runs until the node stops.
+pub async fn run(membership: Arc<Membership>) {
+    let clock = &membership.env.clock;
+    let mut pause = PAUSE_MIN;
+    loop {
+        greet_all(&membership).await;
+        clock.sleep(pause).await;
+        let pause_max = if membership.topology.is_complete() { PAUSE_MAX } else { STARTING_PAUSE_MAX };
+        pause = (pause * 2).min(pause_max);
+
+        while !is_needed(&membership) {
+            pause = PAUSE_MIN;
+            clock.tick(CHECK_EVERY).await;
+        }
+    }
+}
+
+/// Returns `true` if this node is missing other nodes, or has to check its seeds again.
+fn is_needed(membership: &Membership) -> bool {
+    let topology = membership.topology.now();
+    let mut peers = topology.active().filter(|member| member.node != membership.options.node);
+    let is_missing_nodes = !membership.topology.is_complete() || peers.any(|peer| !is_reached(membership, peer.node));
+    is_missing_nodes || lacks_seed(membership) || !foreign_seeds(membership).is_empty()
+}
+
+/// Greets the seeds and the unreachable members once. Returns `true` if a seed other than this node has this
+/// node's CA and a cluster id.
+pub(super) async fn greet_all(membership: &Membership) -> bool {
+    let options = &membership.options;
+    let topology = membership.topology.now();
+    let reached = reached(membership);
+    let mut others = Vec::new();
+    let mut is_any_missing = false;
+    for member in topology.active().filter(|member| member.node != options.node) {
+        if !is_reached(membership, member.node) {
+            is_any_missing = true;
+            others.push(member.addresses.peer.clone());
+        }
+    }
+    others.extend(membership.seeds.findings.lock().introducer.take());
+    others.retain(|address| !address.is_empty() && !options.seeds.contains(address));
+
+    // A seed that is known to be a reachable member is greeted only for the addresses of other members.
+    let mut nodes = Vec::new();
+    let mut seeds = Vec::new();
+    for seed in options.seeds.iter().filter(|seed| **seed != options.addresses.peer) {
+        match reached.iter().find(|(_, address)| address == seed) {
+            Some((node, _)) if !is_any_missing => nodes.push(*node),
+            _ => seeds.push(seed.clone()),
+        }
+    }
+
+    let mut greetings = Vec::new();
+    for address in seeds.iter().chain(&others) {
+        greetings.push(greet(membership, address));
+    }
+    let outcomes = join_all(greetings).await;
+
+    let mut failures: BTreeMap<String, GreetingError> = BTreeMap::new();
+    let mut has_found_cluster = false;
+    for (seed, outcome) in seeds.into_iter().zip(outcomes) {
+        has_found_cluster |= outcome.has_cluster;
+        failures.extend(outcome.failure.filter(|_| outcome.nodes.is_empty()).map(|why| (seed, why)));
+        nodes.extend(outcome.nodes);
+    }
+
+    let mut findings = membership.seeds.findings.lock();
+    for (seed, why) in &failures {
+        if *why == GreetingError::Foreign && findings.failures.get(seed) != Some(why) {
+            tracing::warn!(seed = %seed, "ignoring a seed that belongs to another cluster; correct join.address");
+        }
+    }
+    findings.nodes.extend(nodes);
+    findings.failures = failures;
+    findings.is_conclusive = !is_any_missing && !reached.is_empty();
+    has_found_cluster
+}
+
+/// What was found at one address, which may resolve to several nodes.
+#[derive(Default)]
+struct Outcome {
+    /// The other nodes whose responses were accepted.
+    nodes: Vec<NodeId>,
+    /// Whether another node responded with a cluster id.
+    has_cluster: bool,
+    /// The last reason why a response was missing or was not accepted.
+    failure: Option<GreetingError>,
+}
+
+/// Greets the nodes at one address, and learns the addresses in their responses.
+async fn greet(membership: &Membership, address: &str) -> Outcome {
+    let own = membership.options.node;
+    let keyring = membership.keyring.now();
+    let (key_id, _) = keyring.master_key();
+    let cluster_id = membership.cluster_id.get().copied();
+    let request = GreetingRequestV1 { address: membership.options.addresses.peer.clone(), cluster_id, key_id };
+    let results = membership.env.transport.greet(address, request.to_bytes()).await;
+
+    let mut outcome = Outcome::default();
+    for result in results {
+        let (node, body) = match result {
+            Ok((node, _)) if node == own => continue,
+            Ok(greeted) => greeted,
+            Err(error) => {
+                outcome.failure = Some(error);
+                continue;
+            }
+        };
+        let response = GreetingResponseV1::from_bytes(&body).ok();
+        outcome.has_cluster |= response.as_ref().is_some_and(|response| response.cluster_id.is_some());
+
+        match accept(membership, node, response, keyring.possession_proof(key_id, own.0)) {
+            Ok(addresses) => {
+                let is_seed = membership.options.seeds.iter().any(|seed| seed == address);
+                let is_unlisted = membership.topology.now().member(node).is_none();
+                sometimes!(is_unlisted && !is_seed, "a node was found by its cluster");
+                learn(membership, addresses);
+                outcome.nodes.push(node);
+            }
+            Err(error) => outcome.failure = Some(error),
+        }
+    }
+    outcome
+}
+
+/// Returns the addresses in the response of `node`, if this node may rely on them.
+fn accept(
+    membership: &Membership,
+    node: NodeId,
+    response: Option<GreetingResponseV1>,
+    expected_proof: Option<[u8; 32]>,
+) -> Result<Vec<(NodeId, String)>, GreetingError> {
+    let failed = |why: &str| GreetingError::Failed(format!("node {node} {why}"));
+    let response = response.ok_or_else(|| failed("sent an invalid response"))?;
+    if is_foreign(membership, response.cluster_id) {
+        return Err(GreetingError::Foreign);
+    }
+
+    let is_complete = membership.topology.is_complete();
+    let topology = membership.topology.now();
+    if topology.has_left(node) || (is_complete && topology.member(node).is_none()) {
+        return Err(failed("is not a member of the cluster"));
+    }
+    if response.addresses.is_empty() {
+        return Err(failed("does not list this node as a member, or has no data itself"));
+    }
+    if response.proof != expected_proof {
+        return Err(failed("does not have this node's master key"));
+    }
+    Ok(response.addresses)
+}
+
+/// Records the addresses of the other nodes that do not respond to probes.
+fn learn(membership: &Membership, mut addresses: Vec<(NodeId, String)>) {
+    addresses.retain(|(node, _)| *node != membership.options.node && !is_reached(membership, *node));
+    if !addresses.is_empty() {
+        membership.replicas.address_book.learn(addresses);
+    }
+}
+
+fn is_foreign(membership: &Membership, cluster_id: Option<[u8; 32]>) -> bool {
+    membership.cluster_id.get().zip(cluster_id).is_some_and(|(own, other)| *own != other)
+}
+
+/// Returns `true` if `node` responds to this node's probes.
+fn is_reached(membership: &Membership, node: NodeId) -> bool {
+    let peers = membership.rpc.peers.lock();
+    peers.health(node, membership.env.clock.now()).is_some() && !peers.is_suspected(node)
+}
+
+/// Returns the members that respond to probes, with the addresses at which they do.
+fn reached(membership: &Membership) -> Vec<(NodeId, String)> {
+    let topology = membership.topology.now();
+    let members = topology.active().filter(|member| is_reached(membership, member.node));
+    members.map(|member| (member.node, membership.replicas.address_book.address_of(member))).collect()
+}
+
+/// Returns `true` if the cluster has other members, but none of them has responded at a seed address.
+fn lacks_seed(membership: &Membership) -> bool {
+    let topology = membership.topology.now();
+    let findings = membership.seeds.findings.lock();
+    let mut peers = topology.active().filter(|member| member.node != membership.options.node).peekable();
+    peers.peek().is_some() && !peers.any(|peer| findings.nodes.contains(&peer.node))
+}
+
+fn foreign_seeds(membership: &Membership) -> Vec<String> {
+    let findings = membership.seeds.findings.lock();
+    let foreign = findings.failures.iter().filter(|(_, why)| **why == GreetingError::Foreign);
+    foreign.map(|(seed, _)| seed.clone()).collect()
+}
+
+/// Returns the warnings about this node's seeds for `nethical status`.
+pub(super) fn warnings(membership: &Membership) -> Vec<String> {
+    let node = membership.options.node;
+    let advice = "list several current members in join.address, which takes effect at the node's next start";
+    let mut warnings: Vec<String> = foreign_seeds(membership)
+        .iter()
+        .map(|seed| format!("the seed {seed} of node {node} belongs to another cluster; {advice}"))
+        .collect();
+
+    let is_conclusive = membership.seeds.findings.lock().is_conclusive;
+    if is_conclusive && lacks_seed(membership) {
+        warnings.push(format!(
+            "no seed of node {node} is another member, so it may not find the cluster after addresses change; {advice}"
+        ));
+    }
+    warnings
+}

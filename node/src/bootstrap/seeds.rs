@@ -1,0 +1,33 @@
+//! Contacts the seed addresses for a node that has no keys yet.
+
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
+
+use futures::future::join_all;
+use tokio::net::lookup_host;
+
+use nethical_env::Clock;
+use nethical_os::quic::{JoinError, request_join};
+
+/// Returns the IP addresses of `seed`. Omits those of the node's own peer address `own`, unless another
+/// process listens there, so that the node does not wait for a response from itself.
+pub(super) async fn resolve(seed: &str, own: &str) -> io::Result<Vec<SocketAddr>> {
+    let own: Vec<SocketAddr> = lookup_host(own).await.map(Iterator::collect).unwrap_or_default();
+    let addresses = lookup_host(seed).await?;
+    Ok(addresses.filter(|address| !own.contains(address) || UdpSocket::bind(address).is_err()).collect())
+}
+
+/// Returns a seed at which a member of any cluster responds within three seconds. `own` is the node's own
+/// peer address.
+pub(super) async fn find_cluster<'a>(clock: &dyn Clock, seeds: &'a [String], own: &str) -> Option<&'a String> {
+    let found = join_all(seeds.iter().map(|seed| is_member(clock, seed, own))).await;
+    seeds.iter().zip(found).find_map(|(seed, is_member)| is_member.then_some(seed))
+}
+
+/// Only members listen on the peer port. No CA has the fingerprint zero, so a member's certificate ends the
+/// handshake before a request is sent.
+async fn is_member(clock: &dyn Clock, seed: &str, own: &str) -> bool {
+    let addresses = resolve(seed, own).await.unwrap_or_default();
+    let results = join_all(addresses.into_iter().map(|address| request_join(clock, address, [0; 32], &[]))).await;
+    results.contains(&Err(JoinError::Foreign))
+}
