@@ -140,15 +140,14 @@ impl Fleet {
                 true => Some(self.relay(index, &listens).await?),
                 false => None,
             };
-            let mut known_as = match &self.names {
-                Some(_) => listen.each_ref().map(|address| with_host(address, &Names::of(id))),
-                None => listen.clone(),
-            };
-            relay.iter().for_each(|relay| known_as[2] = relay.address().to_string());
-            self.places.insert(id, NodeAddresses { listen: listen.clone(), known_as: known_as.clone() });
+            let host = if self.names.is_some() { Names::of(id) } else { self.address() };
+            let http = with_host(&listen[0], &host);
+            let relayed = relay.as_ref().map(|relay| relay.address().to_string());
+            let seed = relayed.clone().unwrap_or_else(|| with_host(&listen[2], &host));
+            let peer = relayed.unwrap_or_else(|| listen[2].clone());
+            self.places.insert(id, NodeAddresses { listen: listen.clone(), host, peer, seed });
             let config = home.join(format!("node-{id}/config.toml"));
             let location = self.plan.location(index);
-            let [http, ..] = known_as;
             self.members.insert(id, Member { http, location, config, listen, process: None, relay });
         }
         self.write_addresses()?;
@@ -326,6 +325,10 @@ impl Fleet {
         command.args(["--die-with-parent", "--config"]).arg(&member.config);
         for (flag, listen) in ["--http", "--quic", "--peer"].iter().zip(&member.listen).filter(|_| has_moved) {
             command.arg(flag).arg(with_host(listen, &address));
+        }
+        // Nodes announce IP addresses, so after a move only the names of the seeds lead to them.
+        if has_moved {
+            command.arg(format!("--set=node.peer_address={}", with_host(&member.listen[2], &address)));
         }
         let process = match output {
             Some(output) => Process::spawn(

@@ -1,4 +1,4 @@
-//! Writes the addresses of all nodes into a node's configuration. If peers reach a node through a
+//! Writes a node's addresses and seeds into its configuration. If peers reach a node through a
 //! fault-injecting relay, they use the relay's address instead of the address on which the node
 //! listens.
 
@@ -6,35 +6,37 @@ use std::collections::BTreeMap;
 
 use anyhow::Context;
 
-/// Configuration keys of a node's addresses, in the order used by [`NodeAddresses`].
-const NAMES: [&str; 3] = ["http", "quic", "peer"];
-
-/// The HTTP, QUIC and peer addresses of an initial node, in that order.
+/// The addresses of an initial node.
 pub struct NodeAddresses {
-    /// The `ip:port` addresses on which the node listens.
+    /// The `ip:port` addresses on which the node listens for HTTP, QUIC and peers.
     pub listen: [String; 3],
-    /// The `host:port` addresses at which clients and peers reach the node.
-    pub known_as: [String; 3],
+    /// The host at which clients reach the node.
+    pub host: String,
+    /// The `ip:port` that the node announces to its peers.
+    pub peer: String,
+    /// The `host:port` under which the node appears in the list of seeds.
+    pub seed: String,
 }
 
-/// Returns the configuration of node `own` with its listen addresses and all peer addresses
-/// replaced by the addresses in `places`.
+/// Returns the configuration of node `own` with its addresses and seeds replaced by those in `places`.
 pub fn with_addresses(config: &str, own: u64, places: &BTreeMap<u64, NodeAddresses>) -> anyhow::Result<String> {
     let mut config: toml::Table = config.parse().context("parsing a node's configuration")?;
-    config.insert("listen".to_owned(), table(&places[&own].listen).into());
-    let peers = config.get_mut("peers").and_then(toml::Value::as_array_mut).context("no `peers` in the config")?;
-    for peer in peers.iter_mut().filter_map(toml::Value::as_table_mut) {
-        let id = peer.get("id").and_then(toml::Value::as_integer).and_then(|id| u64::try_from(id).ok());
-        let place = id
-            .and_then(|id| places.get(&id))
-            .context("a peer in the node's configuration is not one of the cluster's initial nodes")?;
-        peer.extend(table(&place.known_as));
+    let NodeAddresses { listen: [http, quic, listen], host, peer, .. } = &places[&own];
+    let seeds = places.values().map(|place| place.seed.as_str()).collect::<Vec<_>>().join(",");
+
+    for (section, name, value) in [
+        ("listen", "http", http),
+        ("listen", "quic", quic),
+        ("listen", "peer", listen),
+        ("node", "host", host),
+        ("node", "peer_address", peer),
+        ("join", "address", &seeds),
+    ] {
+        let table = config.get_mut(section).and_then(toml::Value::as_table_mut);
+        let table = table.with_context(|| format!("a node's configuration has no section {section}"))?;
+        table.insert(name.to_owned(), value.as_str().into());
     }
     Ok(toml::to_string(&config)?)
-}
-
-fn table(addresses: &[String; 3]) -> toml::Table {
-    NAMES.into_iter().zip(addresses).map(|(name, address)| (name.to_owned(), address.clone().into())).collect()
 }
 
 #[cfg(test)]
@@ -45,17 +47,15 @@ mod tests {
     fn listen_addresses_can_differ_from_advertised_addresses() {
         let place = |id: u64| {
             let at = |port: u64| format!("127.0.0.1:{}", port + id);
-            (id, NodeAddresses { listen: [1_000, 2_000, 3_000].map(at), known_as: [1_000, 2_000, 4_000].map(at) })
+            let listen = [1_000, 2_000, 3_000].map(at);
+            (id, NodeAddresses { listen, host: format!("n{id}"), peer: at(4_000), seed: format!("n{id}:1") })
         };
         let places = BTreeMap::from([place(1), place(2)]);
-        let peer =
-            |id| format!("[[peers]]\nid = {id}\nregion = \"eu-west-1\"\npeer = \"a:1\"\nhttp = \"\"\nquic = \"\"\n");
-        let config = format!("[node]\nid = 2\n[listen]\nhttp = \"a:1\"\n{}{}", peer(1), peer(2));
-        let config: toml::Table = with_addresses(&config, 2, &places).expect("sound").parse().expect("TOML");
-        let found = |path: [&str; 2]| config[path[0]][path[1]].as_str().map(str::to_owned);
-        assert_eq!(found(["listen", "peer"]).as_deref(), Some("127.0.0.1:3002"));
-        assert_eq!(found(["listen", "http"]).as_deref(), Some("127.0.0.1:1002"));
-        assert_eq!(config["peers"][1]["peer"].as_str(), Some("127.0.0.1:4002"));
-        assert_eq!(config["peers"][0]["region"].as_str(), Some("eu-west-1"));
+        let config = "[node]\nid = 2\n[join]\naddress = \"a:1\"\n[listen]\nhttp = \"a:1\"\n";
+        let config: toml::Table = with_addresses(config, 2, &places).expect("sound").parse().expect("TOML");
+        assert_eq!(config["listen"]["peer"].as_str(), Some("127.0.0.1:3002"));
+        assert_eq!(config["listen"]["http"].as_str(), Some("127.0.0.1:1002"));
+        assert_eq!(config["node"]["peer_address"].as_str(), Some("127.0.0.1:4002"));
+        assert_eq!(config["join"]["address"].as_str(), Some("n1:1,n2:1"));
     }
 }
