@@ -11,7 +11,10 @@ terraform {
 }
 
 locals {
-  files = ["admin-token", "recovery-key", "ca/ca.pem", "node-1/config.toml", "node-1/keyring", "node-1/kek"]
+  files = [
+    "admin-token", "recovery-key", "ca/ca.pem",
+    "node-1/config.toml", "node-1/keyring", "node-1/kek", "node-1/data/initial-members.json",
+  ]
 }
 
 resource "kubernetes_secret_v1" "cluster" {

@@ -30,11 +30,27 @@ pub struct Observed {
     pub members: Option<Vec<(u32, Member)>>,
     /// The remaining lifetime of the join token in the secret, if there is a token.
     pub token: Option<Duration>,
+    /// The state of the permission to create the cluster.
+    pub init: Init,
+}
+
+/// The permission for the first pod to create the cluster. It is granted once, in the join secret.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Init {
+    /// The secret does not exist.
+    NotGranted,
+    /// The secret contains the permission.
+    Granted,
+    /// The cluster has responded, and the permission has been removed from the secret.
+    #[default]
+    Used,
 }
 
 /// One change. Steps are performed in order, and a failed step ends the round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
+    /// Permit the first pod to create the cluster. The next two steps remove this permission.
+    GrantInit,
     /// Store a new join token in the secret, and revoke the previous one.
     CreateToken,
     /// Revoke the join token, and remove it from the secret.
@@ -87,7 +103,7 @@ pub fn plan(observed: &Observed) -> Plan {
     let needs_token = (1..=*desired).any(|ordinal| !claims.contains_key(&ordinal) || has_left(&ordinal));
     if needs_token && observed.token.is_none_or(|left| left < TOKEN_MARGIN) {
         plan.steps.push(Step::CreateToken);
-    } else if !needs_token && observed.token.is_some() {
+    } else if !needs_token && (observed.token.is_some() || observed.init != Init::Used) {
         plan.steps.push(Step::RevokeToken);
     }
 
@@ -119,8 +135,11 @@ pub fn plan(observed: &Observed) -> Plan {
 }
 
 /// Starts the pods of all known members, without which the cluster may have no quorum. This is needed when
-/// the chart is installed again over existing claims.
+/// the chart is installed again over existing claims. If no cluster has ever run, has one created.
 fn plan_without_cluster(observed: &Observed) -> Plan {
+    if observed.init == Init::NotGranted && observed.claims.is_empty() {
+        return Plan { steps: vec![Step::GrantInit], waiting_for: Vec::new() };
+    }
     let highest = observed.claims.keys().copied().max().filter(|ordinal| *ordinal > observed.size);
     Plan { steps: highest.map(Step::Resize).into_iter().collect(), waiting_for: Vec::new() }
 }
@@ -141,6 +160,7 @@ mod tests {
             claims: members.iter().map(|(at, member)| (*at, member.node)).collect(),
             members: Some(members),
             token: None,
+            init: Init::Used,
         }
     }
 
@@ -161,6 +181,18 @@ mod tests {
         let mut joined = Observed { token: observed.token, ..cluster(3, &[Staying; 3]) };
         joined.claims.remove(&3);
         assert_eq!(plan(&joined).steps, [Annotate { ordinal: 3, node: 13 }, RevokeToken]);
+    }
+
+    #[test]
+    fn the_creation_of_the_cluster_is_permitted_only_once() {
+        let without_volumes = |init| plan(&Observed { desired: 1, size: 1, init, ..Observed::default() }).steps;
+        assert_eq!(without_volumes(Init::NotGranted), [GrantInit]);
+        assert_eq!(without_volumes(Init::Granted), []);
+        assert_eq!(without_volumes(Init::Used), [], "the only pod has lost its volume");
+
+        assert_eq!(plan(&Observed { init: Init::Granted, ..cluster(1, &[Staying]) }).steps, [RevokeToken]);
+        let without_secret = Observed { init: Init::NotGranted, members: None, ..cluster(1, &[Staying]) };
+        assert_eq!(plan(&without_secret).steps, [], "the claim has a node");
     }
 
     #[test]

@@ -13,13 +13,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::nethical::{self, Member, Move};
-use crate::plan::{Observed, Step, plan};
+use crate::plan::{Init, Observed, Step, plan};
 use crate::resource::{NethicalCluster, Status};
 
 /// The annotation of a claim that names the node whose data it contains.
 const NODE_ANNOTATION: &str = "nethical.io/node";
 /// The annotation of the join secret that describes its token, as a [`TokenInfo`] in JSON.
 const TOKEN_ANNOTATION: &str = "nethical.io/join-token";
+/// The key of the join secret that permits the first pod to create the cluster.
+const INIT_KEY: &str = "init";
 /// Lifetime of a join token.
 const TOKEN_TTL: Duration = Duration::from_secs(15 * 60);
 /// Interval between rounds while the cluster is changing.
@@ -69,6 +71,11 @@ impl Reconciler {
         let token: Option<TokenInfo> =
             secret.as_ref().and_then(|secret| serde_json::from_str(secret.annotations().get(TOKEN_ANNOTATION)?).ok());
         let seconds_left = |token: &TokenInfo| u64::try_from(token.expires - Timestamp::now().as_second()).unwrap_or(0);
+        let init = match &secret {
+            None => Init::NotGranted,
+            Some(secret) if secret.data.as_ref().is_some_and(|data| data.contains_key(INIT_KEY)) => Init::Granted,
+            Some(_) => Init::Used,
+        };
         let mut observed = Observed {
             desired: cluster.spec.replicas,
             size: self.size().await?,
@@ -76,6 +83,7 @@ impl Reconciler {
             claims: self.annotated_claims().await?,
             members: None,
             token: token.as_ref().map(seconds_left).map(Duration::from_secs),
+            init,
         };
         let mut failure = None;
         let mut moves = Vec::new();
@@ -87,11 +95,7 @@ impl Reconciler {
             Err(error) => failure = Some(("Unavailable", format!("cannot list the members: {error:#}"))),
         }
 
-        let mut plan = plan(&observed);
-        // The secret also marks the cluster as bootstrapped, so it must exist even if no pod has to join.
-        if secret.is_none() && observed.members.is_some() && !plan.steps.contains(&Step::CreateToken) {
-            plan.steps.insert(0, Step::RevokeToken);
-        }
+        let plan = plan(&observed);
         for step in &plan.steps {
             if let Err(error) = self.perform(*step, cluster, token.as_ref()).await {
                 failure = Some(("Blocked", format!("{error:#}")));
@@ -167,15 +171,16 @@ impl Reconciler {
     async fn perform(&self, step: Step, cluster: &NethicalCluster, token: Option<&TokenInfo>) -> anyhow::Result<()> {
         let params = PatchParams::default();
         match step {
+            Step::GrantInit => self.store(Some((INIT_KEY, "true".to_owned())), None).await?,
             Step::CreateToken => {
                 self.revoke(token).await?;
                 let (id, new) = self.nethical.create_join_token(&cluster.spec.region, TOKEN_TTL).await?;
                 let expires = (Timestamp::now() + TOKEN_TTL).as_second();
-                self.store_token(Some((TokenInfo { id, expires }, new))).await?;
+                self.store(Some(("token", new)), Some(TokenInfo { id, expires })).await?;
             }
             Step::RevokeToken => {
                 self.revoke(token).await?;
-                self.store_token(None).await?;
+                self.store(None, None).await?;
             }
             Step::Annotate { ordinal, node } => {
                 let patch = json!({"metadata": {"annotations": {NODE_ANNOTATION: node.to_string()}}});
@@ -207,16 +212,15 @@ impl Reconciler {
         self.nethical.revoke(&token.id).await
     }
 
-    /// Replaces or removes the token in the secret from which the pods read it.
-    async fn store_token(&self, new: Option<(TokenInfo, String)>) -> anyhow::Result<()> {
+    /// Replaces the contents of the join secret, which the pods read, with at most one key and its value.
+    async fn store(&self, entry: Option<(&str, String)>, token: Option<TokenInfo>) -> anyhow::Result<()> {
         let mut secret = Secret::default();
         secret.metadata.name = Some(self.secret_name());
-        let mut data = BTreeMap::from([("bootstrapped".to_owned(), k8s_openapi::ByteString(b"true".to_vec()))]);
-        if let Some((info, token)) = new {
+        if let Some(info) = token {
             secret.annotations_mut().insert(TOKEN_ANNOTATION.to_owned(), serde_json::to_string(&info)?);
-            data.insert("token".to_owned(), k8s_openapi::ByteString(token.into_bytes()));
         }
-        secret.data = Some(data);
+        let entry = entry.map(|(key, value)| (key.to_owned(), k8s_openapi::ByteString(value.into_bytes())));
+        secret.data = Some(entry.into_iter().collect());
         let params = PatchParams::apply("nethical-operator").force();
         self.secrets.patch(&self.secret_name(), &params, &Patch::Apply(secret)).await?;
         Ok(())

@@ -40,8 +40,8 @@ spec:
           labelSelector:
             matchLabels: {{- include "nethical.selector" . | nindent 14 }}
       initContainers:
-        # Gives the first pod the files from `nethical init`, unless the operator has already seen the
-        # cluster running. All other pods, and a first pod that has lost its volume, join with a token.
+        # Holds back a pod with an empty volume until the operator provides a join token or, for a new cluster,
+        # lets the first pod have the files from `nethical init`. Each retry reads the secret again.
         - name: bootstrap
           image: &image {{ include "nethical.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
@@ -52,10 +52,12 @@ spec:
               test -n "$ZONE" || { echo "the pod has no label topology.kubernetes.io/zone" >&2; exit 1; }
               {{- end }}
               cd /var/lib/nethical
-              if [ "$POD" != {{ .Release.Name }}-1 ] || [ -e node.toml ] || [ -n "$BOOTSTRAPPED" ]; then exit 0; fi
+              if [ -e node.toml ] || [ -n "$TOKEN" ]; then exit 0; fi
+              if [ "$POD" != {{ .Release.Name }}-1 ] || [ -z "$INIT" ]; then echo "waiting for the operator" >&2; exit 1; fi
               install -m 600 /etc/nethical/keyring /etc/nethical/kek .
+              sed "s/\"zone\": .*/\"zone\": \"$ZONE\"/" /etc/nethical/initial-members.json >initial-members.json
               sed "s/^zone = .*/zone = \"$ZONE\"/" /etc/nethical/config.toml >new
-              sync keyring kek new
+              sync keyring kek initial-members.json new
               mv new node.toml
           env:
             - &pod
@@ -67,9 +69,12 @@ spec:
               valueFrom: &zone
                 fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
             {{- end }}
-            - name: BOOTSTRAPPED
+            - name: INIT
               valueFrom:
-                secretKeyRef: { name: {{ .Release.Name }}-join, key: bootstrapped, optional: true }
+                secretKeyRef: { name: {{ .Release.Name }}-join, key: init, optional: true }
+            - name: TOKEN
+              valueFrom: &token
+                secretKeyRef: { name: {{ .Release.Name }}-join, key: token, optional: true }
           resources:
             requests: { cpu: 10m, memory: 16Mi }
             limits: { memory: 64Mi }
@@ -93,9 +98,7 @@ spec:
             - { name: NETHICAL_NODE_DRAIN_ON_STOP_S, value: {{ int .Values.drainSeconds | quote }} }
             - { name: NETHICAL_JOIN_ADDRESS, value: {{ .Release.Name }}-join }
             # The operator provides a token only while a pod needs one.
-            - name: NETHICAL_JOIN_TOKEN
-              valueFrom:
-                secretKeyRef: { name: {{ .Release.Name }}-join, key: token, optional: true }
+            - { name: NETHICAL_JOIN_TOKEN, valueFrom: *token }
             # Use a separate port, so that client traffic cannot delay probes.
             - { name: NETHICAL_LISTEN_HEALTH, value: "[::]:8080" }
             - { name: NETHICAL_TLS_HTTP, value: {{ .Values.tls | quote }} }
@@ -150,7 +153,7 @@ spec:
             defaultMode: 0440
             optional: true
             items:
-              {{- range list "config.toml" "kek" "keyring" }}
+              {{- range list "config.toml" "initial-members.json" "kek" "keyring" }}
               - { key: {{ . }}, path: {{ . }} }
               {{- end }}
         {{- with .Values.tlsSecret }}

@@ -1,5 +1,6 @@
 {{- $name := printf "%s-operator" .Release.Name }}
-# The operator creates join tokens for new pods, and removes nodes from the cluster before their pods.
+# The operator permits the creation of the cluster once, creates join tokens for new pods, and removes nodes
+# from the cluster before their pods.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -15,7 +15,7 @@ spec:
     - { name: http, port: 8000, targetPort: http }
     - { name: quic, port: 9000, targetPort: quic, protocol: UDP }
 ---
-# The headless service through which new nodes find a ready member.
+# The headless service that is the seed of every node. It resolves to the ready members.
 apiVersion: v1
 kind: Service
 metadata:
