@@ -48,6 +48,20 @@ fn joins(seed: u64, spares: usize) -> PlanBuilder {
     (0..spares as u64).fold(draft, |draft, turn| draft.order(7_000 + turn * 500, AdminOpKind::Join))
 }
 
+/// Builds a plan in which two nodes replace nodes 2 and 3. Node 1 then loses its disk, and none of its seeds
+/// exists any more.
+fn outlives_its_seeds(seed: u64) -> Plan {
+    PlanBuilder::of(seed, &[0; 5], 1)
+        .fleet(|fleet| fleet.spares = 2)
+        .seconds(50)
+        .order(7_000, AdminOpKind::Join)
+        .order(7_500, AdminOpKind::Join)
+        .order(14_000, AdminOpKind::Leave { node: 2 })
+        .order(22_000, AdminOpKind::Leave { node: 3 })
+        .at(38_000, 1_000, Fault::Wipe { node: 1 })
+        .done()
+}
+
 /// Builds a plan in which a node joins, and machines lose power when they reach the fault injection
 /// point `place` during a replica move.
 fn stops_in_moves(seed: u64, place: &str) -> Plan {
@@ -416,6 +430,14 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["leave.deleted"],
         bounds: MOVES,
         build: |seed| stops_in_moves(seed, "leave.deleted"),
+    },
+    Scenario {
+        name: "a-wiped-node-outlives-its-seeds",
+        what: "A node loses its disk after all of its seeds have been replaced, so the other members must find it.",
+        expected: Expected::Good,
+        seen: &["a node was found by its cluster", "a lost replica was replaced under a new id"],
+        bounds: MOVES,
+        build: outlives_its_seeds,
     },
     Scenario {
         name: "a-new-node-loses-its-disk",
