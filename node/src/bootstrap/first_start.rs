@@ -170,6 +170,8 @@ pub async fn provision(config: &NodeConfig, shared: Settings) -> anyhow::Result<
     replace(&data.join("ca.pem"), keyring.ca().cert_pem.as_bytes())?;
     replace(&data.join(MEMBERS_FILE), &serde_json::to_vec(&members)?)?;
     settings.extend(settings::identity(&own));
+    // With these paths, a copy of the file next to copies of the keys is a complete configuration.
+    settings.extend(settings::paths("."));
     replace(&data.join(FILE), settings::text(HEAD, &settings).as_bytes())?;
 
     let cluster = &keyring.cluster;

@@ -78,7 +78,8 @@ pub struct InitArgs {
 #[derive(Serialize)]
 struct Report {
     dir: PathBuf,
-    admin_token: PathBuf,
+    /// Path of the admin token. A restore writes it only if the former cluster's directory has it.
+    admin_token: Option<PathBuf>,
     /// Path of the CA certificate that clients must trust.
     ca: PathBuf,
     /// Whether the HTTP listeners use TLS.
@@ -156,7 +157,7 @@ fn initialize_node(node: &NodeArgs, format: Format) -> anyhow::Result<()> {
 
 fn report_of(dir: PathBuf, plan: &Plan, members: Vec<PeerConfig>, topology: &Topology) -> Report {
     Report {
-        admin_token: dir.join(TOKEN),
+        admin_token: Some(dir.join(TOKEN)).filter(|path| path.exists()),
         ca: dir.join("ca").join("ca.pem"),
         tls: plan.has_http_tls(),
         nodes: members
@@ -326,13 +327,16 @@ fn print(report: &Report) -> anyhow::Result<()> {
         true => format!("https://{http} NETHICAL_CA={}", report.ca.display()),
         false => format!("http://{http}"),
     };
+    let token = match &report.admin_token {
+        Some(path) => format!("$(cat {})", path.display()),
+        None => "ADMIN_TOKEN_OF_THE_FORMER_CLUSTER".to_owned(),
+    };
     output::print_line(&format!(
         "\nCopy each node directory to its host, and start the node there:\n  \
          nethical node --config DIRECTORY/config.toml\n\
          Then check the status of the cluster:\n  \
-         export NETHICAL_ENDPOINT={endpoint} NETHICAL_TOKEN=$(cat {})\n  nethical status\n\
+         export NETHICAL_ENDPOINT={endpoint} NETHICAL_TOKEN={token}\n  nethical status\n\
          Keep {} in a safe place. Its keys are needed to restore a backup.",
-        report.admin_token.display(),
         report.dir.display()
     ))?;
     report.restore.as_ref().map_or(Ok(()), |restore| print_gaps(restore, &report.dir.join(restore::REPORT)))

@@ -46,6 +46,9 @@ fn an_empty_node_with_seeds_creates_a_cluster_only_through_init() {
     let (code, printed) = init(&machines, &other);
     assert!(code == 3 && printed.contains("already belongs to a cluster, so nothing was changed"), "{printed}");
     assert!(!machines.path("n2").exists());
+
+    // Copies of the node's files are a complete configuration.
+    machines.ok("mkdir safe && cp n1/node.toml n1/keyring n1/kek safe && nethical config check safe/node.toml");
 }
 
 #[test]
