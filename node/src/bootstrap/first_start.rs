@@ -35,7 +35,6 @@ use nethical_protocol::topology::presets::residency_text;
 
 use super::advertise::advertised;
 use super::join::{self, NewNode};
-use super::plan::TIMERS_BETWEEN_REGIONS;
 use super::settings::{self, Settings};
 use super::{keys, seeds, write_initial_members};
 use crate::certs;
@@ -236,12 +235,7 @@ fn open_unused_keyring(config: &NodeConfig) -> anyhow::Result<EncryptedKeyringFi
 }
 
 fn create_cluster(config: &NodeConfig, shared: Settings, own: PeerConfig) -> anyhow::Result<NewNode> {
-    // Nodes from other regions may join later, and they inherit these timers.
-    let mut settings: Settings = TIMERS_BETWEEN_REGIONS.map(|(path, ms)| (path.to_owned(), ms.to_string())).into();
-    if shared.keys().any(|path| path.starts_with("raft.")) {
-        settings.clear();
-    }
-    settings.extend(shared);
+    let mut settings = shared;
     settings.extend(settings::of_home(&config.home()));
 
     let keyring = keys::for_node(&keys::generate(&config.cluster, &config.data_dir)?, certs::generate_key()?);

@@ -24,11 +24,6 @@ use crate::host::{self, PORTS};
 /// Maximum number of initial nodes. With more nodes on one host, the QUIC ports would overlap the
 /// peer ports.
 const INITIAL_MEMBERS_MAX: u64 = (PORTS[2] - PORTS[1]) as u64;
-/// Raft timers for a multi-region cluster. They are long enough for the leader's lease to survive
-/// one lost heartbeat with a round-trip time of 330 ms. Lease expiry and one election timeout
-/// together take at most 2.4 s, so failover can finish within 5 s even after one split vote.
-pub(super) const TIMERS_BETWEEN_REGIONS: [(&str, u64); 3] =
-    [("raft.heartbeat_ms", 250), ("raft.election_min_ms", 750), ("raft.election_max_ms", 1_200)];
 /// The value of `--admin-token` that requests a randomly generated token.
 const GENERATED: &str = "generated";
 /// Name of the file in the cluster directory that contains the admin token.
@@ -206,9 +201,6 @@ impl Plan {
         shared.extend(self.partitions.map(|total| ("cluster.partitions".to_owned(), total.to_string())));
         shared.extend(self.backup.as_ref().map(|url| ("backup.url".to_owned(), url.to_string())));
         shared.extend(self.backup_region.clone().map(|region| ("backup.region".to_owned(), region)));
-        if self.distinct_regions().len() > 1 {
-            shared.extend(TIMERS_BETWEEN_REGIONS.map(|(path, ms)| (path.to_owned(), ms.to_string())));
-        }
         shared
     }
 }
@@ -295,7 +287,6 @@ mod tests {
             let env_file = Some(format!("{}/../config/{}.env", env!("CARGO_MANIFEST_DIR"), member.region).into());
             let loaded = Layers { config, env_file, ..Layers::default() }.load();
             let config = loaded.config.unwrap_or_else(|| panic!("{:?}", loaded.problems));
-            assert_eq!(config.heartbeat_ms, TIMERS_BETWEEN_REGIONS[0].1);
             assert!(!loaded.problems.iter().any(|problem| problem.origin.source.ends_with(".toml")));
             config.home()
         };
