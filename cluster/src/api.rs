@@ -129,7 +129,7 @@ pub trait Service: Send + Sync + 'static {
     /// [`is_served_in_outage`] returns `true`.
     fn identify_as_last_known(&self, proof: &Proof) -> Option<Caller>;
     /// Like [`Service::identify`], but waits briefly if the signing keys of a token's issuer are
-    /// still being fetched.
+    /// still being fetched, or if the admin token is still being registered.
     fn identify_or_wait<'a>(&'a self, proof: &'a Proof) -> Answer<'a, Caller>;
     /// Issues a single-use ticket that any node can exchange for `secret`. `credential` is the id
     /// of the requesting caller's credential.

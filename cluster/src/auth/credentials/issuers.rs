@@ -1,34 +1,54 @@
 //! Lists OIDC token issuers with the status of their signing keys, and lets authentication wait for
-//! those keys.
+//! those keys and for the registration of the admin token.
 
 use std::time::Duration;
 
-use nethical_env::timeout;
+use tokio::sync::watch;
+
+use nethical_env::{Clock, timeout};
 use nethical_protocol::api::{IssuerList, IssuerView, LoginProvider, LoginProviderList};
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::control::{IssuerSpec, Proof};
 use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::ControlRevision;
 
 use crate::auth::Auth;
 use crate::auth::credentials::identify;
 use crate::auth::tokens::jwt;
 
-/// Maximum time that a caller waits for the signing keys of its token's issuer.
-const KEYS_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum time that a caller waits until this node can authenticate it.
+const READY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Authenticates a credential and returns the caller. Waits up to 3 seconds if the signing keys of
-/// the token's issuer are still being fetched.
+/// a token's issuer are still being fetched, or if a new cluster is still registering its admin token.
 pub async fn identify_or_wait(auth: &Auth, proof: &Proof) -> Result<Caller, Problem> {
-    let clock = &auth.env.clock;
-    let until = clock.now() + KEYS_TIMEOUT;
+    until_ready(&*auth.env.clock, auth.tokens.answered(), auth.rules.revision(), || identify(auth, proof)).await
+}
+
+/// Repeats `attempt` while it fails with `not-ready`, whenever the issuers' keys or the control state
+/// have changed, and once more after `READY_TIMEOUT`.
+async fn until_ready(
+    clock: &dyn Clock,
+    mut keys: watch::Receiver<u64>,
+    mut revisions: watch::Receiver<ControlRevision>,
+    attempt: impl Fn() -> Result<Caller, Problem>,
+) -> Result<Caller, Problem> {
+    let until = clock.now() + READY_TIMEOUT;
     loop {
-        let mut answered = auth.tokens.answered();
-        let found = identify(auth, proof);
+        let found = attempt();
         let left = until.saturating_sub(clock.now());
-        let waits = found.as_ref().is_err_and(|problem| problem.code == Code::NotReady) && !left.is_zero();
-        if !waits || timeout(&**clock, left, answered.changed()).await.is_none() {
+        if left.is_zero() || !found.as_ref().is_err_and(|problem| problem.code == Code::NotReady) {
             return found;
         }
+
+        let changed = async {
+            tokio::select! {
+                biased;
+                _ = keys.changed() => {}
+                _ = revisions.changed() => {}
+            }
+        };
+        timeout(clock, left, changed).await;
     }
 }
 
@@ -60,4 +80,31 @@ pub fn check(spec: &IssuerSpec) -> Result<(), Problem> {
     let is_given = !spec.jwks.is_empty();
     let why = is_given.then(|| jwt::keys_of(spec.jwks.as_bytes()).err()).flatten();
     why.map_or(Ok(()), |why| Err(Problem::new(Code::InvalidChange, format!("jwks: {why}"))))
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_env::RealClock;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_waiting_caller_is_accepted_as_soon_as_the_admin_token_is_registered() {
+        let clock = RealClock::new();
+        let keys = watch::Sender::new(0);
+        let revision = watch::Sender::new(ControlRevision(0));
+        let attempt = || {
+            let is_registered = *revision.borrow() > ControlRevision(0);
+            if is_registered { Ok(Caller::root("admin")) } else { Err(Problem::new(Code::NotReady, "not yet")) }
+        };
+        let register = async {
+            clock.sleep(Duration::from_millis(250)).await;
+            revision.send_replace(ControlRevision(1));
+        };
+
+        let waiting = until_ready(&clock, keys.subscribe(), revision.subscribe(), attempt);
+        let (found, ()) = futures::future::join(waiting, register).await;
+        assert_eq!(found, Ok(Caller::root("admin")));
+        assert!(clock.now() < READY_TIMEOUT);
+    }
 }

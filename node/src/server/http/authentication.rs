@@ -82,7 +82,8 @@ pub async fn at_login(server: &HttpServer, credential: &str) -> Result<Caller, P
 
 /// Returns the caller that an API key or token identifies. For an OIDC token, this function may
 /// wait briefly for the identity provider's signing keys. The node may not have them yet if the
-/// provider was added recently or has just rotated its keys.
+/// provider was added recently or has just rotated its keys. Likewise, the admin token waits until a
+/// new cluster has registered it.
 async fn by_credential(
     server: &HttpServer,
     given: &str,
