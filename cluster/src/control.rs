@@ -15,7 +15,7 @@ use nethical_protocol::ids::NodeId;
 use crate::control::leader_memory::PartitionProgress;
 use crate::control::messages::{
     AwaitingRequestV1, AwaitingResponseV1, ChangeRequestV1, ChangeResponseV1, FetchRulesRequestV1,
-    FetchRulesResponseV1, KIND_NUDGE, UndoRequestV1, UndoResponseV1,
+    FetchRulesResponseV1, KIND_NUDGE,
 };
 use crate::control::rate_limits::RateLimits;
 use crate::replicas::LocalReplicas;
@@ -36,7 +36,6 @@ pub mod leader_memory;
 pub mod messages;
 pub mod rate_limits;
 pub mod sync;
-mod undo;
 
 /// Maximum number of tenants that are queued for automatic creation.
 const TENANTS_ASKED_MAX: usize = 256;
@@ -101,7 +100,6 @@ rpcs! {
     ControlClient, KIND_NUDGE => handle_nudge;
     49: FetchRulesRequestV1 => FetchRulesResponseV1;
     51: ChangeRequestV1 => ChangeResponseV1;
-    190: UndoRequestV1 => UndoResponseV1;
     238: AwaitingRequestV1 => AwaitingResponseV1;
 }
 

@@ -27,7 +27,6 @@ pub mod repair;
 pub mod replicas;
 pub mod report;
 pub mod residency;
-pub mod revert;
 pub mod route;
 pub mod rules;
 pub mod runtime;

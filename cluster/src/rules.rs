@@ -66,7 +66,6 @@ pub mod tenant_policies;
 pub mod tools;
 pub mod topology;
 pub mod transfer;
-pub mod undo;
 pub mod validation;
 pub mod view;
 
@@ -815,13 +814,12 @@ pub struct ChangeSummaryV1 {
     pub erasure: Option<Box<ErasureV1>>,
 }
 
-/// The replicated state of the control group: the configuration, to which it dereferences, and an
-/// undo log of earlier values.
+/// The replicated state of the control group: the configuration, to which it dereferences, and the
+/// time of the latest change.
 #[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub struct ControlState {
     config: Config,
     now_ns: u64,
-    undo: undo::UndoLog,
 }
 
 impl Deref for ControlState {
@@ -842,7 +840,6 @@ impl ControlState {
     /// deterministic, so it is the same on every replica.
     pub fn apply(&mut self, entry: &ChangeV1, position: EventPosition) -> ChangeResult {
         self.now_ns = self.now_ns.max(entry.now_ns);
-        self.undo.set_time(entry.now_ns);
         let cascade = match credentials::cascade::events(self, entry) {
             Ok(events) => events,
             Err(problem) => return ChangeResult::Refused(problem),
@@ -895,9 +892,6 @@ impl ControlState {
 
     /// Commits an event as the next revision.
     fn push(&mut self, event: EventV1, by: &str) {
-        if let Some(before) = undo::PreviousValueV1::of(self, &event) {
-            self.undo.record(event.tenant(), before);
-        }
         let revision = ControlRevision(self.revision().0 + 1);
         self.config.apply(&RevisedEventV1 { revision, by: by.to_owned(), at_ns: self.now_ns, event });
     }
@@ -927,11 +921,6 @@ impl ControlState {
     #[cfg(test)]
     fn logged(&self) -> Vec<RevisedEventV1> {
         self.log().events_after(ControlRevision(0)).cloned().collect()
-    }
-
-    /// Returns the undo log, which contains earlier configuration values.
-    pub fn undo(&self) -> &undo::UndoLog {
-        &self.undo
     }
 
     pub(crate) fn now_ns(&self) -> u64 {

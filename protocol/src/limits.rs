@@ -286,11 +286,6 @@ pub const RULES_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// every node). The history consists of each change's description and the record of anything that
 /// it deleted.
 pub const CONTROL_REVISIONS_RETAINED: u64 = 100_000;
-/// How long previous configuration values are kept so that a change can be reverted (30 days).
-pub const UNDO_AGE_S: u64 = 30 * 86_400;
-/// Maximum encoded size of the previous configuration values that each replica of the control group
-/// keeps so that changes can be reverted. One change uses about 300 B.
-pub const UNDO_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Maximum number of tenants per cluster in this release.
 pub const TENANTS_MAX: usize = 20_000;
 /// Number of tenants at which automatic tenant creation stops. Below this number, a cluster without

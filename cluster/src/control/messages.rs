@@ -1,13 +1,12 @@
 //! RPC messages for fetching and changing the cluster's control state (its configuration).
 
 use nethical_protocol::control::{ControlAck, TenantSpec};
-use nethical_protocol::ids::{ControlRevision, KeyedId};
+use nethical_protocol::ids::KeyedId;
 use nethical_protocol::topology::Change;
 
 use crate::rules::legal_holds::LegalHoldV1;
 use crate::rules::tenant_policies::BundleChangeV1;
 use crate::rules::transfer::{RulesPageV1, SnapshotCursorV1};
-use crate::rules::undo::UndoV1;
 use crate::rules::{ControlCommandV1, ErasureV1};
 use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
@@ -36,28 +35,6 @@ message! {
         Page(RulesPageV1),
         /// The receiver is not the leader. Contains the leader's node id, if known.
         NotLeader(Option<u64>),
-    }
-
-    /// Requests the earlier values of all configuration items that have changed since a given time.
-    struct UndoRequestV1 {
-        /// The time to look back to, in nanoseconds since the Unix epoch.
-        pub at_ns: u64,
-        /// If set, only this tenant's configuration is returned.
-        pub tenant: Option<String>,
-        /// Cursor of the last record that the sender has received. Empty for the first page.
-        pub cursor: String,
-    }
-
-    /// A page of the undo log.
-    struct UndoPageV1 {
-        /// The control group's latest revision.
-        pub revision: ControlRevision,
-        /// Earliest time for which the undo log is complete for all requested configuration items,
-        /// in nanoseconds since the Unix epoch.
-        pub complete_since_ns: u64,
-        /// One undo record per configuration item, for the item's first change after the requested
-        /// time. Empty if there are no more records.
-        pub records: Vec<UndoV1>,
     }
 
     /// Asks the control group's leader what keeps changes from being acknowledged.
@@ -123,8 +100,6 @@ leader_responses! {
     ChangeResponseV1 = ControlAck;
     /// One result per requested revision.
     AwaitingResponseV1 = Vec<AwaitingV1>;
-    /// The next page of the undo log.
-    UndoResponseV1 = UndoPageV1;
 }
 
 impl From<ControlCommandV1> for ChangeRulesV1 {

@@ -36,7 +36,7 @@ pub fn resolve(spec: &mut LimitSpec, tenant_zone: Option<String>, now_ns: u64) -
 ///
 /// # Errors
 /// Returns `invalid-limit` if the time zone does not exist.
-pub fn clocks_of(name: &str, now_ns: u64) -> Result<Vec<ZoneOffset>, Problem> {
+fn clocks_of(name: &str, now_ns: u64) -> Result<Vec<ZoneOffset>, Problem> {
     if name.is_empty() {
         return Ok(Vec::new());
     }

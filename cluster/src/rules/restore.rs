@@ -23,7 +23,6 @@ impl ControlState {
         let wrong_ns = topology.restores.last().and_then(|restore| restore.rewound_from_ns);
         self.now_ns = if wrong_ns.is_some() { now_ns } else { now_ns.max(self.now_ns) };
         let now_ns = self.now_ns;
-        self.undo.rewind(now_ns);
         for event in wrong_ns.map(|wrong_ns| self.endings(wrong_ns)).unwrap_or_default() {
             self.push(event, "");
         }

@@ -50,7 +50,6 @@ use crate::repair::{self, LogRepair};
 use crate::replicas::LocalReplicas;
 use crate::report::{self, Reports};
 use crate::residency::admits_request;
-use crate::revert::{self, Reverts};
 use crate::route::{self, Decider, Router};
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
@@ -296,10 +295,6 @@ impl NodeHandles {
         tenants::register(&self.tenants, &mut handlers);
         stats::register(&self.stats, self.decider.clone(), &mut handlers);
         report::register(&Arc::new(Reports { stats: self.stats.clone(), proofs: self.proofs.clone() }), &mut handlers);
-        revert::register(
-            &Arc::new(Reverts { control: self.control.clone(), policy: self.policy.clone() }),
-            &mut handlers,
-        );
         let configurations = Configurations {
             control: self.control.clone(),
             agents: self.agents.clone(),

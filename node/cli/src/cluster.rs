@@ -9,7 +9,7 @@ use nethical_protocol::api::{
 use crate::connect::endpoint::EndpointArgs;
 use crate::member::{home, partition};
 use crate::output::{Format, numbers, report};
-use crate::{master_key, revert, upgrade, when};
+use crate::{master_key, upgrade, when};
 
 /// The subcommands of `nethical cluster`.
 #[derive(Debug, Subcommand)]
@@ -26,8 +26,6 @@ pub enum ClusterCommand {
     /// Tell a restarted cluster that its disks or clocks can be trusted.
     #[command(subcommand)]
     Confirm(ConfirmCommand),
-    /// Roll back policies, limits and tenant settings to an earlier time.
-    Revert(revert::RevertArgs),
     /// Check that the replicas of every partition have the same state.
     #[command(
         after_help = "The cluster also does this once per hour. A replica that differs from the majority stops. \
@@ -103,7 +101,6 @@ pub async fn run(command: ClusterCommand, format: Format) -> anyhow::Result<()> 
         ClusterCommand::Partition(command) => partition::run(command, format).await,
         ClusterCommand::Block(command) => block(command, format).await,
         ClusterCommand::Confirm(command) => confirm(command, format).await,
-        ClusterCommand::Revert(args) => revert::run(args, format).await,
         ClusterCommand::Checksum(endpoint) => upgrade::checksum(&endpoint, format).await,
         ClusterCommand::RotateKeys(args) => master_key::rotate(args, format).await,
         ClusterCommand::Finalize(args) => upgrade::finalize(args, format).await,

@@ -37,7 +37,6 @@ pub mod member;
 pub mod master_key;
 pub mod policy;
 pub mod price;
-pub mod revert;
 pub mod rules;
 mod serve;
 pub mod settle;

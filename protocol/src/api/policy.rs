@@ -108,7 +108,7 @@ macro_rules! scoped_by_tenant {
     )+};
 }
 
-scoped_by_tenant!(PolicyQuery, ActivateQuery, ReplayQuery, super::RevertRequest);
+scoped_by_tenant!(PolicyQuery, ActivateQuery, ReplayQuery);
 
 /// A draft policy bundle to validate.
 #[skip_serializing_none]

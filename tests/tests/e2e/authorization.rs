@@ -167,7 +167,6 @@ fn body_of(method: &str, path: &str) -> Value {
             json!({ "set": { "oracle": { "unit": "usd_micros", "per_million": { "input": 1, "output": 1 } } } })
         }
         "/v1/channels" => json!({ "tenant": OWN, "name": "ops", "kind": "webhook", "url": "http://127.0.0.1:9/" }),
-        "/v1/rules/revert" => json!({ "tenant": OWN, "to": "2020-01-01", "dry_run": true }),
         "/v1/quarantine-rules" => json!({ "tenant": OWN, "rules": [] }),
         _ if path.starts_with("/v1/approvals") => json!({ "approver": "ann" }),
         "/v1/stats" => json!({ "epsilon_micros": 500_000 }),

@@ -359,7 +359,6 @@ fn slow_a_restore_resets_a_wrong_log_time_that_an_operator_confirmed() {
     zoo.check_admin_changes(&revoked);
     assert_eq!([zoo.verdict("early", "mail"), zoo.verdict("late", "mail")], ["deny", "allow"]);
     assert_eq!(zoo.ask("late", "read", leaked["key"].as_str().expect("a key"))["status"], 401);
-    assert!(zoo.ok("nethical cluster revert --to $(date +%s%N)").contains("are as they were"));
     zoo.ok("nethical policy show >now.cedar");
     let replayed = zoo.ok("nethical policy replay --bundle now.cedar --since 1h -o json 2>/dev/null | tail -n 1");
     let replayed: Value = serde_json::from_str(&replayed).expect("a summary");
@@ -410,48 +409,6 @@ fn slow_a_replica_without_its_log_deletes_nothing_until_the_others_have_a_quorum
     zoo.until("nethical status -o json", HEALTHY);
     zoo.ok("nethical audit compare journal && nethical audit verify");
     assert!(zoo.ok("cat zoo-3.log").contains("new id") && !zoo.ok("cat zoo-[12].log").contains("new id"));
-}
-
-#[test]
-fn a_revert_undoes_configuration_changes_but_keeps_holds_and_revocations() {
-    let mut zoo = Zoo::with_layout(&[1], 2, "", None);
-    zoo.ok("nethical limit set bank mails --lifetime 5 --key agent --tool mail");
-    let rules = "nethical limit list -o json && nethical policy show 2>/dev/null";
-    let before = zoo.ok(rules);
-    let time = zoo.ok("date +%s%N");
-    zoo.machines.set("TIME", time.trim());
-    let revoked = zoo.make_admin_changes();
-    zoo.ok("nethical limit set bank cap --lifetime 300 --key agent --tool pay && nethical limit remove bank mails");
-    zoo.ok("nethical tenant put bank --timezone Asia/Tokyo");
-    zoo.ok(r#"echo '@id("no") forbid(principal, action, resource == Tool::"read");' >wrong.cedar"#);
-    zoo.ok("nethical policy put wrong.cedar --activate --force && nethical policy put wrong.cedar --activate --force --tenant bank");
-    assert_eq!(zoo.verdict("other", "read"), "deny");
-
-    // To revert a setting, a tenant administrator needs the permission to change that setting.
-    let key = zoo.json("nethical key create ann --role tenant-admin --tenant bank");
-    let own = format!("NETHICAL_TOKEN={}; nethical cluster revert --to $TIME", key["key"].as_str().expect("a key"));
-    let (code, printed) = zoo.run(&own);
-    assert!(code != 0 && printed.contains("lacks the `operate` permission"), "{printed}");
-    let planned = zoo.json(&format!("{own} --tenant bank --dry-run"));
-    let steps = planned["steps"].as_array().expect("steps").iter();
-    let states: Vec<String> =
-        steps.map(|step| format!("{} {}", step["rule"], step["state"]).replace('"', "")).collect();
-    // The cluster's administrator set both limits.
-    assert_eq!(states, ["limit cap refused", "limit mails refused", "policy planned", "time_zone refused"]);
-    for (time, fragment) in [("31d", "kept for 30 days"), ("2200-01-01", "in the future"), ("1h", "created after")] {
-        let (code, printed) = zoo.run(&format!("nethical cluster revert --tenant bank --to {time}"));
-        assert!(code == 1 && printed.contains(fragment), "{code}: {printed}");
-    }
-
-    let printed = zoo.follow("Roll back configuration changes");
-    assert_eq!([" planned", " reverted"].map(|state| printed.matches(state).count()), [5, 5], "{printed}");
-    assert_eq!(zoo.ok(rules), before);
-    let verdicts =
-        [("other", "read"), ("payer", "pay"), ("rogue", "read")].map(|(agent, tool)| zoo.verdict(agent, tool));
-    assert_eq!(verdicts, ["allow", "deny", "deny"]);
-    assert_eq!(zoo.ask("other", "read", &revoked)["status"], 401);
-    assert!(zoo.ok("nethical cluster revert --to $TIME").contains("are as they were"));
-    zoo.ok("nethical audit verify");
 }
 
 fn largest_file(directory: &Path) -> std::path::PathBuf {

@@ -127,7 +127,6 @@ fn peer_message(bytes: &[u8]) -> bool {
         control::messages::ChangeResponseV1,
         control::messages::FetchRulesRequestV1,
         control::messages::FetchRulesResponseV1,
-        control::messages::UndoRequestV1,
         erasure::messages::CountRecordsRequestV1,
         erasure::messages::ErasuresRequestV1,
         erasure::messages::KekRequestV1,
