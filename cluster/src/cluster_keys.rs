@@ -16,6 +16,7 @@ use nethical_audit::keys::shared::{Authority, KeyRecord, MASTER, SharedKey};
 use nethical_audit::keys::{KEY_BYTES, recovery};
 use nethical_env::timeout;
 use nethical_protocol::api::{KeyRotation, RotateMasterKey, RotatedKeys};
+use nethical_protocol::control::Author;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
@@ -337,7 +338,11 @@ impl ClusterKeys {
         let record = keyring.shared.next_record(id, public_key, self.random());
         let record = record.ok_or_else(|| Problem::new(Code::Internal, "cannot encrypt for the recovery key"))?;
 
-        let ack = submit_change_as(&self.control, by, ControlCommandV1::PutKeys(record)).await?;
+        let command = match recovery_public_key {
+            Some(_) => ControlCommandV1::ReplaceRecoveryKey(record),
+            None => ControlCommandV1::PutKeys(record),
+        };
+        let ack = submit_change_as(&self.control, &Author::cluster_wide(by), command).await?;
         await_revision(&self.control, ack.revision).await;
         self.adopt_records().await;
         Ok(())

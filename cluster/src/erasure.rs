@@ -75,7 +75,7 @@ pub fn register(erasure: &Arc<Erasure>, handlers: &mut Handlers) {
                 .ok_or_else(|| not_found("legal hold", id))
         })
         .on(async |erasure, caller, LiftLegalHold { id, body }| {
-            legal_holds::lift(erasure, &caller.credential, id, caller.person("by", body.by)?).await
+            legal_holds::lift(erasure, &caller.author(), id, caller.person("by", body.by)?).await
         })
         .on(|erasure, _, GetRetention { query }| legal_holds::retention(erasure, query.tenant));
 }
@@ -109,7 +109,7 @@ async fn set_legal_hold(
     check_bytes("person", &person, DATA_SUBJECT_BYTES_MAX)?;
     let spec = LegalHoldSpec { tenant, agent, person, from_ns, to_ns, reason, by: caller.person("by", by)? };
     spec.check()?;
-    legal_holds::set(erasure, &caller.credential, spec).await
+    legal_holds::set(erasure, &caller.author(), spec).await
 }
 
 rpcs! {

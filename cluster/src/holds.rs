@@ -122,7 +122,7 @@ async fn lift(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result<
         if let HoldScope::Agent { tenant, agent } = &spec.scope {
             return on_agent(&holds, tenant, agent, &spec, true).await;
         }
-        let lifted = listing::lift_all(&holds, &caller.credential, &spec).await;
+        let lifted = listing::lift_all(&holds, &caller.author(), &spec).await;
         if let Ok((ack, _)) = &lifted {
             await_revision(&holds.control, ack.revision).await;
         }
@@ -130,7 +130,7 @@ async fn lift(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result<
             Err(problem) if problem.code != Code::NotHeld => None,
             // The request was only one of several required approvals.
             Ok(_) if missing(&holds, &spec) > 0 => None,
-            _ => offenders::release(&holds, &caller.credential, &spec.scope).await?,
+            _ => offenders::release(&holds, &caller.author(), &spec.scope).await?,
         };
         let (ack, warning) = match released {
             Some(ack) => (ack, lifted.ok().and_then(|(_, warning)| warning)),

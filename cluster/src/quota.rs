@@ -10,7 +10,7 @@ use nethical_env::Env;
 use nethical_protocol::action::money;
 use nethical_protocol::action::price::{CACHE_READ, CACHE_WRITE, IN_FLIGHT, INPUT, OUTPUT, TOKENS};
 use nethical_protocol::api::*;
-use nethical_protocol::control::{HoldScope, LimitEdit, LimitOwner, LimitSpec};
+use nethical_protocol::control::{HoldScope, LimitEdit, LimitSpec};
 use nethical_protocol::decision::{ActionOutcome, Settlement};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::nearest;
@@ -77,11 +77,10 @@ pub fn register(quota: &Arc<Quota>, handlers: &mut Handlers) {
             Ok(limits)
         })
         .on(async |quota, caller, PutLimit { query, body }| {
-            let by = LimitOwner::of(&caller);
-            let mut spec = LimitSpec { owner: by, ..body.spec()? };
+            let mut spec = body.spec()?;
             let zone = quota.rules.view().tenant(&spec.tenant).and_then(|tenant| tenant.spec.time_zone.clone());
             timezone::resolve(&mut spec, zone, quota.env.clock.wall_ns())?;
-            let edit = LimitEdit { by, create_only: query.create_only, reset_usage: query.reset_usage };
+            let edit = LimitEdit { create_only: query.create_only, reset_usage: query.reset_usage };
             let scopes = named_scopes(&spec);
             let mut warnings = Vec::from_iter(unit_warning(&spec.unit));
             let ack = commit(quota.control.clone(), caller, ControlCommandV1::PutLimit(spec, edit)).await?;
@@ -89,8 +88,7 @@ pub fn register(quota: &Arc<Quota>, handlers: &mut Handlers) {
             Ok(LimitAck { ack, warnings })
         })
         .on(|quota, caller, RemoveLimit { tenant, id }| {
-            let by = LimitOwner::of(&caller);
-            commit(quota.control.clone(), caller, ControlCommandV1::RemoveLimit { tenant, id, by })
+            commit(quota.control.clone(), caller, ControlCommandV1::RemoveLimit { tenant, id })
         })
         .on(|quota, by, AdjustSpend { body }| adjust::adjust(quota, by, body))
         .on(async |quota, _, ListPrices { query }| {

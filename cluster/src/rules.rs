@@ -22,7 +22,7 @@ use nethical_protocol::action::money;
 use nethical_protocol::api::{EventType, PriceChange};
 use nethical_protocol::control::caller::Role;
 use nethical_protocol::control::{
-    Credential, CredentialMatch, HoldScope, HoldSpec, IssuerSpec, LimitEdit, LimitOwner, LimitSpec, TenantSpec,
+    Author, Credential, CredentialMatch, HoldScope, HoldSpec, IssuerSpec, LimitEdit, LimitSpec, TenantSpec,
 };
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
@@ -30,11 +30,13 @@ use nethical_protocol::limits::{NAME_BYTES_MAX, RULES_BYTES_MAX};
 use nethical_protocol::settings::quarantine::QuarantineSpec;
 use nethical_protocol::{probe, time};
 
+use crate::rules::authors::Item;
 use crate::rules::config::{Config, StoredTenant};
 use crate::rules::signing_keys::{EventPosition, SigningCommandV1, SigningEventV1};
 use crate::rules::tenant_policies::{BundleEventV1, TenantPolicyCommandV1, TenantPolicyEventV1};
 use crate::rules::topology::TopologyChangeV1;
 
+pub mod authors;
 pub mod blocklist;
 pub mod cache;
 mod change;
@@ -95,8 +97,6 @@ pub enum ControlCommandV1 {
         tenant: String,
         /// Id of the limit.
         id: String,
-        /// The party that the caller belongs to.
-        by: LimitOwner,
     },
     /// Stores and activates a policy bundle.
     PutPolicy {
@@ -242,22 +242,24 @@ pub enum ControlCommandV1 {
     EndSession(String),
     /// Activates a new master key, or a new backup key of a home.
     PutKeys(KeyRecord),
+    /// Activates a new master key, together with a recovery key that the caller has chosen.
+    ReplaceRecoveryKey(KeyRecord),
 }
 
 impl ControlCommandV1 {
     /// Validates the command against the current control state. Returns the resulting event, or
     /// `None` if the command would change nothing.
-    fn event(&self, state: &ControlState, position: EventPosition) -> Result<Option<EventV1>, Problem> {
+    fn event(&self, state: &ControlState, by: &Author, position: EventPosition) -> Result<Option<EventV1>, Problem> {
         let bundles = state.store();
         match self {
             Self::PutTenant { spec, wrapped_key } => check::put_tenant(state, spec, wrapped_key),
-            Self::PutLimit(spec, edit) => check::limit::put(state, spec, edit),
-            Self::RemoveLimit { tenant, id, by } => check::limit::remove(state, tenant, id, *by),
+            Self::PutLimit(spec, edit) => check::limit::put(state, by, spec, edit),
+            Self::RemoveLimit { tenant, id } => check::limit::remove(state, tenant, id),
             Self::PutPolicy { digest, text } => policies::commands::put(bundles, digest, text),
             Self::FirstPolicy { .. } if state.has_had_policy() => Ok(None),
             Self::FirstPolicy { digest, text } => policies::commands::put(bundles, digest, text),
-            Self::PlaceHold(spec) => check::place_hold(state, spec),
-            Self::LiftHold(spec) => check::lift_hold(state, spec),
+            Self::PlaceHold(spec) => check::place_hold(state, by, spec),
+            Self::LiftHold(spec) => check::lift_hold(state, by, spec),
             Self::ReleaseOffender { tenant, id } => {
                 Ok(Some(EventV1::OffenderReleased { tenant: tenant.clone(), id: *id }))
             }
@@ -275,13 +277,13 @@ impl ControlCommandV1 {
             Self::Signing(command) => signing_keys::event_of(state, command, position),
             Self::Topology(command) => topology::event_of(state, command),
             Self::PutCredential { credential, ttl_s, replaces } => {
-                credentials::put(state, credential, *ttl_s, replaces.as_ref())
+                credentials::put(state, by, credential, *ttl_s, replaces.as_ref())
             }
             Self::AddAdminToken(mark) => Ok(credentials::add_admin_token(state, mark)),
             Self::RevokeCredential { id, .. } => credentials::revoke(state, id),
             Self::StartSession(session) => Ok(sessions::start(state, session)),
             Self::EndSession(id) => Ok(sessions::end(state, id)),
-            Self::PutKeys(record) => key_records::put(state, record),
+            Self::PutKeys(record) | Self::ReplaceRecoveryKey(record) => key_records::put(state, record),
             Self::PutIssuer(spec) => credentials::issuers::put(state, spec),
             Self::RemoveIssuer { name, .. } => credentials::issuers::remove(state, name),
             Self::EndTenant(command) => check::ending::end(state, command),
@@ -320,6 +322,7 @@ impl ControlCommandV1 {
                 | Self::StartSession(_)
                 | Self::EndSession(_)
                 | Self::PutKeys(_)
+                | Self::ReplaceRecoveryKey(_)
                 | Self::RevokeCredential { .. }
                 | Self::PutIssuer(_)
                 | Self::RemoveIssuer { .. }
@@ -339,6 +342,7 @@ impl ControlCommandV1 {
         let is_planted = probe::planted("revocation-counts-partitions");
         match self {
             Self::Signing(_) | Self::Topology(_) | Self::CloseErasures(_) | Self::PutKeys(_) => AckScope::Nobody,
+            Self::ReplaceRecoveryKey(_) => AckScope::Nobody,
             Self::PutCredential { .. } | Self::RevokeCredential { .. } if !is_planted => AckScope::Nodes,
             Self::PutIssuer(_) | Self::RemoveIssuer { .. } | Self::Block { .. } | Self::Unblock(_) => AckScope::Nodes,
             Self::AddAdminToken(_) | Self::StartSession(_) | Self::EndSession(_) => AckScope::Nodes,
@@ -549,6 +553,10 @@ pub enum EventV1 {
     ErasuresClosed(Vec<ControlRevision>),
     /// A new master key, or a new backup key of a home, was activated.
     Keys(KeyRecord),
+    /// The master key that the preceding event activated has a new recovery key.
+    RecoveryKeyReplaced,
+    /// The cluster took an item over from a tenant, by setting the value that it already had.
+    Claimed(Item),
     /// A user logged in to the web console.
     SessionStarted(sessions::SessionV1),
     /// A user logged out.
@@ -627,6 +635,8 @@ impl EventV1 {
             Self::SessionStarted(session) => format!("login session {} started", session.id),
             Self::SessionEnded { id, .. } => format!("login session {id} ended"),
             Self::Keys(record) => key_records::describe(record),
+            Self::RecoveryKeyReplaced => "recovery key replaced".to_owned(),
+            Self::Claimed(item) => format!("{item} taken over by the cluster"),
             Self::Issuer(spec) => format!("OIDC issuer {} configured", spec.name),
             Self::IssuerRemoved { name } => format!("OIDC issuer {name} removed"),
             Self::Blocked { network, .. } => format!("network {network} blocked"),
@@ -664,6 +674,7 @@ impl EventV1 {
             Self::Credential { credential, .. } => &credential.tenant,
             Self::TenantEnded(ended) => &ended.tenant,
             Self::TenantPolicy(event) => &event.tenant,
+            Self::Claimed(item) => item.tenant(),
             _ => "",
         }
     }
@@ -765,9 +776,8 @@ pub struct ErasureV1 {
 pub struct RevisedEventV1 {
     /// The event's control revision. Revisions are consecutive and start at 1.
     pub revision: ControlRevision,
-    /// Id of the credential that requested the change, or empty if the cluster made the change
-    /// automatically.
-    pub by: String,
+    /// Who requested the change.
+    pub by: Author,
     /// Time of the change, in nanoseconds since the Unix epoch.
     pub at_ns: u64,
     /// The change.
@@ -788,7 +798,7 @@ impl RevisedEventV1 {
         }
         let erasure = if let EventV1::SubjectErased(erasure) = event { Some(Box::new(erasure.clone())) } else { None };
         let notifies = event.notifies();
-        ChangeSummaryV1 { revision: *revision, by: by.clone(), what, tenant, detail, notifies, erasure }
+        ChangeSummaryV1 { revision: *revision, by: by.credential.clone(), what, tenant, detail, notifies, erasure }
     }
 }
 
@@ -840,20 +850,28 @@ impl ControlState {
     /// deterministic, so it is the same on every replica.
     pub fn apply(&mut self, entry: &ChangeV1, position: EventPosition) -> ChangeResult {
         self.now_ns = self.now_ns.max(entry.now_ns);
-        let cascade = match credentials::cascade::events(self, entry) {
-            Ok(events) => events,
-            Err(problem) => return ChangeResult::Refused(problem),
-        };
-        let event = match entry.change.event(self, position) {
-            Ok(Some(event)) => event,
-            Ok(None) => return ChangeResult::Unchanged(self.revision()),
-            Err(problem) => return ChangeResult::Refused(problem),
-        };
+        let before = self.revision();
+        if let Err(problem) = self.execute(entry, position) {
+            return ChangeResult::Refused(problem);
+        }
+        for claim in authors::claims(self, &entry.by, &entry.change) {
+            self.push(claim, &entry.by);
+        }
+
+        let after = self.revision();
+        if after == before { ChangeResult::Unchanged(after) } else { ChangeResult::Revision(after) }
+    }
+
+    /// Validates a change and commits its events. Commits nothing if it fails.
+    fn execute(&mut self, entry: &ChangeV1, position: EventPosition) -> Result<(), Problem> {
+        authors::check_owner(self, &entry.by, &entry.change)?;
+        let cascade = credentials::cascade::events(self, entry)?;
+        let Some(event) = entry.change.event(self, &entry.by, position)? else { return Ok(()) };
         let ends_wait = matches!(entry.change, ControlCommandV1::SettleAgentHomes(_));
         if event.adds_rule() && !ends_wait && self.bytes() >= RULES_BYTES_MAX {
             let next = "remove limits, credentials or issuers; space is freed only after every partition has applied \
                 the change, so check that each has a leader";
-            return ChangeResult::Refused(invalid(format!(
+            return Err(invalid(format!(
                 "the cluster's configuration has reached its maximum size of {RULES_BYTES_MAX} bytes; {next}"
             )));
         }
@@ -874,16 +892,17 @@ impl ControlState {
             (_, ControlCommandV1::TenantPolicy(command)) => {
                 tenant_policies::events(self, command).unwrap_or_default().into_iter().skip(1).collect()
             }
+            (_, ControlCommandV1::ReplaceRecoveryKey(_)) => vec![EventV1::RecoveryKeyReplaced],
             _ => cascade,
         };
         self.push(event, &entry.by);
         left.into_iter().for_each(|event| self.push(event, &entry.by));
-        ChangeResult::Revision(self.revision())
+        Ok(())
     }
 
     /// Evicts old bundles to make room for a new bundle of `bytes` bytes. Each eviction is recorded
     /// as a separate event.
-    fn make_space(&mut self, bytes: usize, by: &str) {
+    fn make_space(&mut self, bytes: usize, by: &Author) {
         if bytes > 0 {
             let leaving = self.store().capacity_for(bytes).unwrap_or_default();
             leaving.into_iter().for_each(|digest| self.push(EventV1::BundleRemoved { digest }, by));
@@ -891,9 +910,9 @@ impl ControlState {
     }
 
     /// Commits an event as the next revision.
-    fn push(&mut self, event: EventV1, by: &str) {
+    fn push(&mut self, event: EventV1, by: &Author) {
         let revision = ControlRevision(self.revision().0 + 1);
-        self.config.apply(&RevisedEventV1 { revision, by: by.to_owned(), at_ns: self.now_ns, event });
+        self.config.apply(&RevisedEventV1 { revision, by: by.clone(), at_ns: self.now_ns, event });
     }
 
     /// Returns `true` if it is worth proposing a compaction up to `through`. That is the case if

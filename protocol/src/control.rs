@@ -28,12 +28,14 @@ use crate::settings::sla::SlaTargets;
 use crate::settings::tiers::TierAges;
 use crate::wildcard;
 
+mod author;
 pub mod caller;
 mod credential;
 mod issuer;
 mod limit;
 mod limit_edit;
 
+pub use author::Author;
 pub use credential::{ADMIN_TOKEN_PREFIX, Credential, CredentialMatch, JOIN_TOKEN_PREFIX, KEY_PREFIX, Lineage, Proof};
 pub use issuer::{Grant, IssuerSpec, claim_of};
 pub use limit::{
@@ -311,8 +313,8 @@ pub struct HoldSpec {
     #[serde(default, skip_serializing_if = "is_default")]
     pub allow_unmatched: bool,
     /// The rights of the caller that places or lifts the hold. They are derived from the caller's
-    /// credential, never from the request body. A tenant cannot lift or weaken a hold that was
-    /// placed with a cluster-wide credential.
+    /// credential, never from the request body. The control state does not store them, because it
+    /// has the hold's [`Author`].
     #[serde(skip)]
     pub authority: HoldAuthority,
 }

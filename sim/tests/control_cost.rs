@@ -19,7 +19,7 @@ use nethical_cluster::rules::view::ControlView;
 use nethical_cluster::rules::{ChangeResult, ChangeV1, ControlCommandV1, ControlState};
 use nethical_protocol::control::caller::Role;
 use nethical_protocol::control::{
-    Credential, CredentialMatch, KeyPart, LimitEdit, LimitKind, LimitSpec, Lineage, TenantSpec,
+    Author, Credential, CredentialMatch, KeyPart, LimitEdit, LimitKind, LimitSpec, Lineage, TenantSpec,
 };
 use nethical_protocol::limits::CONTROL_REVISIONS_RETAINED;
 
@@ -75,7 +75,9 @@ struct Cluster {
 
 impl Cluster {
     fn commit(&mut self, change: ControlCommandV1) {
-        let result = self.state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default());
+        let result = self
+            .state
+            .apply(&ChangeV1 { now_ns: 1, by: Author::cluster_wide("admin-token"), change }, EventPosition::default());
         assert!(matches!(result, ChangeResult::Revision(_)), "{result:?}");
     }
 

@@ -24,7 +24,7 @@ use futures::future::join_all;
 use nethical_env::run_blocking;
 use nethical_ledger::agent::AgentKey;
 use nethical_protocol::control::caller::Caller;
-use nethical_protocol::control::{AgentHome, ControlAck, TenantSpec};
+use nethical_protocol::control::{AgentHome, Author, ControlAck, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 
@@ -66,7 +66,7 @@ pub async fn put_tenant(agents: &Agents, caller: Arc<Caller>, spec: TenantSpec) 
     if asked.is_empty() {
         return Ok(ack);
     }
-    if let Some(settled) = settle(agents, &caller.credential, &tenant).await? {
+    if let Some(settled) = settle(agents, &caller.author(), &tenant).await? {
         await_revision(&agents.control, settled.revision).await;
         ack = ControlAck { unchanged: ack.unchanged && settled.unchanged, ..settled };
     }
@@ -90,7 +90,7 @@ pub async fn run(agents: Arc<Agents>) {
         }
         let pending = agents.rules.view().tenants_with_pending_homes();
         for tenant in pending {
-            if let Err(problem) = settle(&agents, "", &tenant).await {
+            if let Err(problem) = settle(&agents, &Author::cluster(), &tenant).await {
                 tracing::info!(tenant, code = ?problem.code, "failed to activate a tenant's pending \
                     home assignment rules");
             }
@@ -100,7 +100,7 @@ pub async fn run(agents: Arc<Agents>) {
 
 /// Checks a tenant's pending rules, then activates or drops them. Returns `None` if the tenant has
 /// no pending rules.
-async fn settle(agents: &Agents, by: &str, tenant: &str) -> Result<Option<ControlAck>, Problem> {
+async fn settle(agents: &Agents, by: &Author, tenant: &str) -> Result<Option<ControlAck>, Problem> {
     let view = agents.rules.view();
     let Some(known) = view.tenant(tenant).filter(|known| known.spec.pending_agent_homes.is_some()) else {
         return Ok(None);

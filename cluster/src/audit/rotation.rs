@@ -29,8 +29,8 @@ use nethical_audit::keys::seeds::{ClusterSeed, CosignerSeed};
 use nethical_audit_store::checkpoint::Public;
 use nethical_env::{self, Env, timeout};
 use nethical_protocol::api::{VerifierKeys, *};
-use nethical_protocol::control::ControlAck;
 use nethical_protocol::control::caller::Caller;
+use nethical_protocol::control::{Author, ControlAck};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::ring::RingNode;
@@ -388,7 +388,9 @@ async fn propose(
     control: &ControlReplica,
     request: SigningCommandV1,
 ) -> Result<(), Problem> {
-    change::propose_as_leader(&rotation.control, control, "", ControlCommandV1::Signing(request)).await.map(drop)
+    change::propose_as_leader(&rotation.control, control, &Author::cluster(), ControlCommandV1::Signing(request))
+        .await
+        .map(drop)
 }
 
 async fn call(rotation: &KeyRotation, node: NodeId, request: &SeedsRequestV1) -> Option<SeedsResponseV1> {
@@ -483,7 +485,7 @@ async fn rotate_local_key(rotation: &Arc<KeyRotation>, by: &str, reason: String)
     nethical_env::pass(&*rotation.env.clock, "seeds.own").await;
     change::submit_change_as(
         &rotation.control,
-        by,
+        &Author::cluster_wide(by),
         ControlCommandV1::Signing(SigningCommandV1::Cosigner { node, before, public, reason }),
     )
     .await

@@ -128,12 +128,14 @@ pub async fn persist(auth: Arc<Auth>) {
 
 #[cfg(test)]
 mod tests {
+    use nethical_protocol::control::Author;
+
     use super::*;
     use crate::rules::signing_keys::EventPosition;
     use crate::rules::{ChangeV1, ControlState};
 
     fn apply(state: &mut ControlState, change: ControlCommandV1) {
-        state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default());
+        state.apply(&ChangeV1 { now_ns: 1, by: Author::cluster(), change }, EventPosition::default());
     }
 
     #[test]

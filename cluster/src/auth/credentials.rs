@@ -104,18 +104,13 @@ pub async fn create(auth: Arc<Auth>, caller: Arc<Caller>, spec: KeySpec) -> Resu
         None => (mark_of(&key), Some(key)),
     };
     let by = caller.credential.clone();
-    let lineage = lineage_of(&caller);
+    let lineage = Lineage::default();
     let credential =
         Credential { id, name, role, tenant, agents, groups, regions, mark, until_ns: 0, since_ns: 0, by, lineage };
     if let Some(home) = home {
-        assign_home(&auth, caller, &credential, &home).await?;
+        assign_home(&auth, caller.clone(), &credential, &home).await?;
     }
-    put(&auth, credential, key, ttl_s, None).await
-}
-
-/// Returns the lineage of a credential that `creator` requests. The control group completes it.
-fn lineage_of(creator: &Caller) -> Lineage {
-    Lineage { is_by_cluster: creator.authority().is_cluster_wide, ..Lineage::default() }
+    put(&auth, &caller, credential, key, ttl_s, None).await
 }
 
 /// Fails if a tenant's administrator requests a key in an approver group that the cluster's policy
@@ -174,8 +169,8 @@ pub async fn rotate(auth: Arc<Auth>, caller: &Caller, old: String, spec: RotateK
     let ttl_s = if held.until_ns == 0 { 0 } else { left_s.max(1) };
     let (id, key) = fresh(&auth, held.role);
     let credential =
-        Credential { id, mark: mark_of(&key), by: caller.credential.clone(), lineage: lineage_of(caller), ..held };
-    let made = put(&auth, credential, Some(key), ttl_s, Some((old, spec.overlap_s))).await?;
+        Credential { id, mark: mark_of(&key), by: caller.credential.clone(), lineage: Lineage::default(), ..held };
+    let made = put(&auth, caller, credential, Some(key), ttl_s, Some((old, spec.overlap_s))).await?;
     let backed_up = backed_up(&auth.control.replicas, AwaitBackupRequestV1::of_revision(made.ack.revision)).await;
     Ok(NewKey { backed_up, ..made })
 }
@@ -194,6 +189,7 @@ pub async fn revocation(auth: &Auth, cause: &str, ack: ControlAck) -> Revocation
 
 async fn put(
     auth: &Arc<Auth>,
+    caller: &Caller,
     credential: Credential,
     key: Option<String>,
     ttl_s: u64,
@@ -201,7 +197,7 @@ async fn put(
 ) -> Result<NewKey, Problem> {
     let ack = submit_change_as(
         &auth.control,
-        &credential.by,
+        &caller.author(),
         ControlCommandV1::PutCredential { credential: credential.clone(), ttl_s, replaces },
     )
     .await?;

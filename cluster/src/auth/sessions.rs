@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nethical_protocol::control::Author;
 use nethical_protocol::sha256::Sha256;
 use parking_lot::Mutex;
 
@@ -58,7 +59,7 @@ pub async fn start(auth: &Auth, caller: &Caller) -> Result<String, Problem> {
         auth.sessions.started.lock().insert(&session);
         return Ok(secret);
     }
-    let ack = submit_change_as(&auth.control, &caller.credential, ControlCommandV1::StartSession(session)).await?;
+    let ack = submit_change_as(&auth.control, &caller.author(), ControlCommandV1::StartSession(session)).await?;
     await_revision(&auth.control, ack.revision).await;
     Ok(secret)
 }
@@ -90,9 +91,10 @@ pub async fn end(auth: &Arc<Auth>, secret: &str) -> bool {
 }
 
 async fn commit_logout(auth: &Auth, session: &SessionV1) {
+    let by = Author { credential: session.credential.clone(), is_cluster_wide: session.tenant.is_empty() };
     loop {
         let command = ControlCommandV1::EndSession(session.id.clone());
-        match submit_change_as(&auth.control, &session.credential, command).await {
+        match submit_change_as(&auth.control, &by, command).await {
             Ok(ack) if !ack.is_pending() => return,
             _ => auth.env.clock.sleep(RETRY_INTERVAL).await,
         }

@@ -3,16 +3,17 @@
 //! the removal of issuers and channels.
 //!
 //! They are *carried over* by comparing two views of the control state and applying ordinary
-//! commands to the older state.
+//! commands to the older state. An item that is carried over keeps its author.
 
 use nethical_audit::keys::Keyring;
 use nethical_protocol::api::ChannelSpec;
-use nethical_protocol::control::{Credential, HoldSpec, TenantSpec};
+use nethical_protocol::control::{Author, Credential, HoldSpec, TenantSpec};
 use nethical_protocol::error::Code;
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::settings::retention::{RetentionClass, RetentionSpec};
 
 use crate::backup::repository::{BackupError, BackupResult};
+use crate::rules::authors::Item;
 use crate::rules::compiled::Prepared;
 use crate::rules::credentials::admin_token_id;
 use crate::rules::ended::{DeletedTenant, TenantErasedV1};
@@ -21,6 +22,13 @@ use crate::rules::signing_keys::EventPosition;
 use crate::rules::view::ControlView;
 use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1, ControlMachine, ControlState};
 
+/// A command and its author.
+pub(super) type Carried = (Author, ControlCommandV1);
+
+fn by_cluster(commands: Vec<ControlCommandV1>) -> Vec<Carried> {
+    commands.into_iter().map(|command| (Author::cluster(), command)).collect()
+}
+
 /// Builds the full view of a control state. This decrypts the key of every tenant.
 pub(super) fn view_of(state: &ControlState, keyring: &Keyring) -> BackupResult<ControlView> {
     ControlView::of(state, keyring, &Prepared::default()).map_err(|error| BackupError::Other(error.to_string()))
@@ -28,11 +36,11 @@ pub(super) fn view_of(state: &ControlState, keyring: &Keyring) -> BackupResult<C
 
 /// Applies `commands` and returns the reason for each refusal. Commands about a tenant or
 /// credential that does not exist in `state` are skipped.
-pub(super) fn apply(state: &mut ControlState, commands: Vec<ControlCommandV1>, now_ns: u64) -> Vec<String> {
+pub(super) fn apply(state: &mut ControlState, commands: Vec<Carried>, now_ns: u64) -> Vec<String> {
     let mut refusals = Vec::new();
-    for change in commands {
+    for (by, change) in commands {
         // Only changes to the signing keys use the position.
-        let result = state.apply(&ChangeV1 { now_ns, by: String::new(), change }, EventPosition::default());
+        let result = state.apply(&ChangeV1 { now_ns, by, change }, EventPosition::default());
         if let ChangeResult::Refused(problem) = result
             && !matches!(problem.code, Code::UnknownTenant | Code::NotFound)
         {
@@ -43,16 +51,18 @@ pub(super) fn apply(state: &mut ControlState, commands: Vec<ControlCommandV1>, n
 }
 
 /// Returns the commands that carry the changes between `point` and `newest` over to `point`.
-pub(super) fn commands(point: &ControlView, newest: &ControlView, now_ns: u64) -> Vec<ControlCommandV1> {
-    let mut commands = revocations(point, newest);
-    commands.extend(later_admin_tokens(point, newest));
-    commands.extend(removals(point, newest).into_iter().map(|(_, command)| command));
+pub(super) fn commands(point: &ControlView, newest: &ControlView, now_ns: u64) -> Vec<Carried> {
+    let mut commands = by_cluster(revocations(point, newest));
+    commands.extend(by_cluster(later_admin_tokens(point, newest)));
+    commands.extend(removals(point, newest).into_iter().map(|(_, command)| (Author::cluster(), command)));
     commands.extend(legal_holds(point, newest));
-    commands.extend(longer_retention(point, newest));
-    commands.extend(newest.ended().all().flat_map(|tenant| deletion(point, tenant)));
+    commands.extend(by_cluster(longer_retention(point, newest)));
+    commands.extend(newest.ended().all().flat_map(|tenant| by_cluster(deletion(point, tenant))));
     commands.extend(holds(point, newest, now_ns));
-    let blocked = newest.blocklist().entries().into_iter();
-    commands.extend(blocked.map(|entry| ControlCommandV1::Block { network: entry.network, reason: entry.reason }));
+    for entry in newest.blocklist().entries() {
+        let by = newest.authors().of(&Item::Block(entry.network.clone()));
+        commands.push((by, ControlCommandV1::Block { network: entry.network, reason: entry.reason }));
+    }
     commands
 }
 
@@ -67,7 +77,7 @@ pub(super) fn erase_tenants(
         let point = view_of(state, keyring)?;
         let erased = newest.ended().all().filter(|deleted| deleted.last.is_some());
         let commands = erased.flat_map(|deleted| deletion(&point, deleted)).collect();
-        let refusal = apply(state, commands, 0).pop();
+        let refusal = apply(state, by_cluster(commands), 0).pop();
         refusal.map_or(Ok(state.revision()), |why| Err(BackupError::Other(why)))
     })?;
     Ok((snapshot, revision?))
@@ -191,20 +201,25 @@ fn active_legal_holds(view: &ControlView) -> impl Iterator<Item = (ControlRevisi
 
 /// Makes the active legal holds equal to those of `newest`. A lifted one is not revived, because
 /// the records that it covered may have been deleted.
-fn legal_holds(point: &ControlView, newest: &ControlView) -> Vec<ControlCommandV1> {
+fn legal_holds(point: &ControlView, newest: &ControlView) -> Vec<Carried> {
     let is_lifted = |hold: &LegalHoldV1| !active_legal_holds(newest).any(|(_, later)| later.is_same(hold));
     let lifted = active_legal_holds(point).filter(|(_, hold)| is_lifted(hold));
-    let lifts = lifted.map(|(id, _)| ControlCommandV1::LiftLegalHold { id, by: String::new() });
-    lifts.chain(active_legal_holds(newest).map(|(_, hold)| ControlCommandV1::SetLegalHold(hold.clone()))).collect()
+    let mut commands =
+        by_cluster(lifted.map(|(id, _)| ControlCommandV1::LiftLegalHold { id, by: String::new() }).collect());
+    for (id, hold) in active_legal_holds(newest) {
+        commands.push((newest.authors().of(&Item::LegalHold(id)), ControlCommandV1::SetLegalHold(hold.clone())));
+    }
+    commands
 }
 
 /// Places the active holds of `newest` that `point` lacks, for their remaining time.
-fn holds(point: &ControlView, newest: &ControlView, now_ns: u64) -> Vec<ControlCommandV1> {
+fn holds(point: &ControlView, newest: &ControlView, now_ns: u64) -> Vec<Carried> {
     let mut commands = Vec::new();
-    for (_, held) in newest.holds(now_ns) {
+    for (id, held) in newest.holds(now_ns) {
         if !point.holds(now_ns).any(|(_, own)| own.at_ns == held.at_ns && own.spec == held.spec) {
             let ttl_s = held.until_ns.saturating_sub(now_ns).div_ceil(1_000_000_000);
-            commands.push(ControlCommandV1::PlaceHold(HoldSpec { ttl_s, ..held.spec.clone() }));
+            let command = ControlCommandV1::PlaceHold(HoldSpec { ttl_s, ..held.spec.clone() });
+            commands.push((newest.authors().of(&Item::Hold(id)), command));
         }
     }
     commands
@@ -242,13 +257,17 @@ mod tests {
     }
 
     fn after(state: &ControlState, commands: Vec<ControlCommandV1>) -> ControlState {
+        after_authored(state, by_cluster(commands))
+    }
+
+    fn after_authored(state: &ControlState, commands: Vec<Carried>) -> ControlState {
         let mut state = state.clone();
         assert_eq!(apply(&mut state, commands, NOW_NS), Vec::<String>::new());
         state
     }
 
     fn restored(point: &ControlState, newest: &ControlState) -> ControlState {
-        after(point, commands(&view(point), &view(newest), NOW_NS))
+        after_authored(point, commands(&view(point), &view(newest), NOW_NS))
     }
 
     fn wrapped_key() -> Vec<u8> {
@@ -340,6 +359,18 @@ mod tests {
         assert_eq!(view.credentials().all().map(|held| held.id.as_str()).collect::<Vec<_>>(), ["a2"]);
         assert_eq!(view.holds(NOW_NS).map(|(_, held)| held.spec.scope.tenant()).collect::<Vec<_>>(), [Some("bank")]);
         assert!(view.tenant("shop").is_none());
+    }
+
+    #[test]
+    fn a_hold_that_is_carried_over_keeps_its_author() {
+        let point = after(&ControlState::default(), vec![put_tenant("bank")]);
+        let author = Author { credential: "corp:1f".to_owned(), is_cluster_wide: false };
+        let hold = ControlCommandV1::PlaceHold(HoldSpec::new(HoldScope::Tenant { tenant: "bank".to_owned() }));
+        let newest = after_authored(&point, vec![(Author::cluster(), put_issuer("new")), (author.clone(), hold)]);
+
+        let restored = restored(&point, &newest);
+        let (id, _) = restored.holds(NOW_NS).next().expect("the hold");
+        assert_eq!(restored.authors().of(&Item::Hold(id)), author);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use serde_json::Value;
 use nethical_policy::layer::Layered;
 use nethical_protocol::action::money;
 use nethical_protocol::api::{Configuration, LimitRequest, PolicySpec};
-use nethical_protocol::control::{LimitKind, LimitOwner, LimitSpec, TenantSpec};
+use nethical_protocol::control::{LimitKind, LimitSpec, TenantSpec};
 use nethical_protocol::error::Problem;
 
 use crate::notifications::{Notifications, channels};
@@ -62,8 +62,7 @@ pub(super) fn tenant(spec: &TenantSpec) -> TenantSpec {
     }
 }
 
-/// Returns a limit as a user would write it: with money in whole currency units, and with an owner only if
-/// that is the tenant.
+/// Returns a limit as a user would write it: with money in whole currency units, and without its owner.
 pub(super) fn limit(spec: &LimitSpec) -> LimitRequest {
     let mut spec = spec.clone();
     // Without a zone, the limit would get the zone of its tenant.
@@ -72,9 +71,7 @@ pub(super) fn limit(spec: &LimitSpec) -> LimitRequest {
     }
 
     let Ok(Value::Object(mut fields)) = serde_json::to_value(&spec) else { unreachable!("a limit is an object") };
-    if spec.owner == LimitOwner::Cluster {
-        fields.remove("owner");
-    }
+    fields.remove("owner");
     fields.insert("unit".to_owned(), money::written(&spec.unit, 0).1.into());
     for name in ["amount", "burst", "cap", "reserve"] {
         if let Some(amount) = fields.get(name).and_then(Value::as_u64) {

@@ -10,7 +10,7 @@ use serde_json::Value;
 use nethical_policy::layer::Layered;
 use nethical_protocol::api::{ApplyRequest, ChannelRequest, ItemChange, ItemState, PolicySpec, PriceChange};
 use nethical_protocol::control::caller::Caller;
-use nethical_protocol::control::{EVERY_TENANT, LimitEdit, LimitOwner, LimitSpec, TenantSpec};
+use nethical_protocol::control::{Author, EVERY_TENANT, LimitEdit, LimitSpec, TenantSpec};
 use nethical_protocol::decision::EnforcementMode;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::settings::quarantine::QuarantineSpec;
@@ -127,7 +127,7 @@ impl Planner<'_> {
 
     fn try_out(&mut self, item: &str, change: ControlCommandV1) -> Result<(), Problem> {
         let now_ns = self.features.control.env.clock.wall_ns();
-        match self.trial.apply(&ChangeV1 { now_ns, by: String::new(), change }, EventPosition::default()) {
+        match self.trial.apply(&ChangeV1 { now_ns, by: Author::cluster(), change }, EventPosition::default()) {
             ChangeResult::Refused(problem) => Err(about(item)(problem)),
             ChangeResult::Revision(_) | ChangeResult::Unchanged(_) => Ok(()),
         }
@@ -232,25 +232,23 @@ impl Planner<'_> {
             let LimitSpec { tenant, id, .. } = spec.clone();
             move |state: &ControlState| state.limit_named(&tenant, &id).map(|spec| lines(&export::limit(spec)))
         };
-        let by = LimitOwner::of(self.by);
         for (number, request) in (1..).zip(&self.request.configuration.limits) {
             let mut spec = request.spec().map_err(about(&format!("limit number {number}")))?;
-            // A limit belongs to the cluster, unless the request leaves it to the tenant's administrators.
-            if !serde_json::to_value(request).is_ok_and(|fields| fields.get("owner").is_some()) {
-                spec.owner = by;
-            }
             let item = name_of(&spec);
+            if serde_json::to_value(request).is_ok_and(|fields| fields["owner"] == "tenant") {
+                return Err(invalid(format!("{item}: remove `owner`; only a limit that a tenant sets belongs to it")));
+            }
             self.declare(&item)?;
             let zone = self.trial.stored_tenant(&spec.tenant).and_then(|tenant| tenant.spec.time_zone.clone());
             timezone::resolve(&mut spec, zone, self.features.control.env.clock.wall_ns()).map_err(about(&item))?;
-            let edit = LimitEdit { by, create_only: false, reset_usage: self.request.force };
+            let edit = LimitEdit { create_only: false, reset_usage: self.request.force };
             self.change(&item, ControlCommandV1::PutLimit(spec.clone(), edit), show(&spec))?;
         }
 
         // New limits come first, so that renaming a limit never leaves the agents without one.
         for (_, spec) in self.view.clone().limits() {
             if self.prunes(&name_of(spec), &spec.tenant) {
-                let command = ControlCommandV1::RemoveLimit { tenant: spec.tenant.clone(), id: spec.id.clone(), by };
+                let command = ControlCommandV1::RemoveLimit { tenant: spec.tenant.clone(), id: spec.id.clone() };
                 self.change(&name_of(spec), command, show(spec))?;
             }
         }

@@ -18,7 +18,7 @@ use nethical_protocol::sha256::Sha256;
 use nethical_audit::keys;
 use nethical_env::{Lane, TransportError, timeout};
 use nethical_protocol::control::caller::{Caller, forbidden};
-use nethical_protocol::control::{AckState, ControlAck, EraseSpec};
+use nethical_protocol::control::{AckState, Author, ControlAck, EraseSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, NodeId};
 use nethical_protocol::limits::{ENTRY_BYTES_MAX, HOLDS_PAGE_MAX};
@@ -61,7 +61,7 @@ impl ChangeRequestV1 {
         // change.
         client.topology.bootstrap_record().ok_or(LeaderError::NotLeader(None))?;
         let view = client.rules.view();
-        let tenant = view.credentials().get(&self.by).map(|asking| asking.tenant.as_str());
+        let tenant = view.credentials().get(&self.by.credential).map(|asking| asking.tenant.as_str());
         client.rate_limits.charge(&self, tenant, client.env.clock.now())?;
         let change = complete(&client, &control, self.change, from).await?;
         Ok(propose_as_leader(&client, &control, &self.by, change).await?)
@@ -98,12 +98,12 @@ fn stamp(client: &ControlClient, control: &ControlReplica, change: &ControlComma
 pub(crate) async fn propose_as_leader(
     client: &Arc<ControlClient>,
     control: &ControlReplica,
-    by: &str,
+    by: &Author,
     change: ControlCommandV1,
 ) -> Result<ControlAck, Problem> {
     let now_ns = stamp(client, control, &change)?;
     let awaited = change.awaited();
-    let entry = ControlEntryV1::Change(ChangeV1 { now_ns, by: by.to_owned(), change });
+    let entry = ControlEntryV1::Change(ChangeV1 { now_ns, by: by.clone(), change });
     let unknown = || {
         Problem::new(
             Code::OutcomeUnknown,
@@ -344,17 +344,16 @@ fn nudge(client: &ControlClient) {
 /// Submits a change to the leader of the control group on behalf of the cluster itself, without a
 /// caller's credential.
 pub async fn change(client: &Arc<ControlClient>, change: impl Into<ChangeRulesV1>) -> Result<ControlAck, Problem> {
-    submit_change_as(client, "", change).await
+    submit_change_as(client, &Author::cluster(), change).await
 }
 
-/// Submits a change to the leader of the control group. `by` is the id of the credential that
-/// requested the change.
+/// Submits a change to the leader of the control group on behalf of `by`.
 pub async fn submit_change_as(
     client: &Arc<ControlClient>,
-    by: &str,
+    by: &Author,
     change: impl Into<ChangeRulesV1>,
 ) -> Result<ControlAck, Problem> {
-    let request = ChangeRequestV1 { by: by.to_owned(), change: change.into() };
+    let request = ChangeRequestV1 { by: by.clone(), change: change.into() };
     check_size(&request)?;
     let clock = client.env.clock.clone();
     let until = clock.now() + ACK_TIMEOUT + CALL_TIMEOUT;
@@ -446,7 +445,7 @@ pub async fn commit(
     caller: Arc<Caller>,
     change: impl Into<ChangeRulesV1>,
 ) -> Result<ControlAck, Problem> {
-    let ack = submit_change_as(&client, &caller.credential, change).await?;
+    let ack = submit_change_as(&client, &caller.author(), change).await?;
     await_revision(&client, ack.revision).await;
     Ok(ack)
 }
@@ -553,8 +552,10 @@ mod tests {
 
     #[test]
     fn a_change_that_would_not_fit_an_entry_is_refused() {
-        let request =
-            |bytes: usize| ChangeRequestV1 { by: String::new(), change: ChangeRulesV1::PutPolicy("x".repeat(bytes)) };
+        let request = |bytes: usize| ChangeRequestV1 {
+            by: Author::cluster(),
+            change: ChangeRulesV1::PutPolicy("x".repeat(bytes)),
+        };
         assert_eq!(check_size(&request(nethical_protocol::limits::POLICY_BYTES_MAX)), Ok(()));
         assert_eq!(check_size(&request(ENTRY_BYTES_MAX)).map_err(|problem| problem.code), Err(Code::TooLarge));
     }

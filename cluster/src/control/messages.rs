@@ -1,6 +1,6 @@
 //! RPC messages for fetching and changing the cluster's control state (its configuration).
 
-use nethical_protocol::control::{ControlAck, TenantSpec};
+use nethical_protocol::control::{Author, ControlAck, TenantSpec};
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::topology::Change;
 
@@ -53,9 +53,8 @@ message! {
 
     /// Requests a change to the cluster's control state.
     struct ChangeRequestV1 {
-        /// Id of the credential that requested the change. Empty if the cluster itself makes the
-        /// change.
-        pub by: String,
+        /// Who requested the change.
+        pub by: Author,
         /// The requested change.
         pub change: ChangeRulesV1,
     }

@@ -63,7 +63,7 @@ fn account_of(request: &ChangeRequestV1, tenant: Option<&str>) -> Option<String>
     match tenant {
         Some("") => None,
         Some(tenant) => Some(format!("{what} of tenant {tenant:?}")),
-        None => request.by.contains(':').then(|| format!("{what} of {}", request.by)),
+        None => request.by.credential.contains(':').then(|| format!("{what} of {}", request.by.credential)),
     }
 }
 
@@ -95,10 +95,14 @@ impl RateLimits {
 
 #[cfg(test)]
 mod tests {
-    use nethical_protocol::control::{HoldScope, HoldSpec};
+    use nethical_protocol::control::{Author, HoldScope, HoldSpec};
 
     use super::*;
     use crate::rules::sessions::SessionV1;
+
+    fn author(credential: &str) -> Author {
+        Author { credential: credential.to_owned(), is_cluster_wide: false }
+    }
 
     #[test]
     fn an_account_with_too_many_changes_is_throttled_and_others_are_not() {
@@ -127,7 +131,7 @@ mod tests {
                 since_ns,
             };
             let request =
-                ChangeRequestV1 { by: credential.into(), change: ControlCommandV1::StartSession(session).into() };
+                ChangeRequestV1 { by: author(credential), change: ControlCommandV1::StartSession(session).into() };
             rate_limits.charge(&request, Some("bank"), Duration::ZERO).is_ok()
         };
         assert_eq!((0..9_999).filter(|_| log_in("auditor")).count() as u32, LOGIN_BURST);
@@ -137,9 +141,9 @@ mod tests {
     #[test]
     fn tokens_are_throttled_too_and_a_flood_cannot_block_holds_or_revocations() {
         let of = |by: &str, tenant, change: ControlCommandV1| {
-            account_of(&ChangeRequestV1 { by: by.into(), change: change.into() }, tenant)
+            account_of(&ChangeRequestV1 { by: author(by), change: change.into() }, tenant)
         };
-        let rule = || ControlCommandV1::RemoveLimit { tenant: "bank".into(), id: "x".into(), by: Default::default() };
+        let rule = || ControlCommandV1::RemoveLimit { tenant: "bank".into(), id: "x".into() };
         assert!(of("corp:1f", None, rule()).is_some() && of("a1", Some("bank"), rule()).is_some());
         assert!(of("admin-token", None, rule()).is_none() && of("a1", Some(""), rule()).is_none());
         let hold = ControlCommandV1::PlaceHold(HoldSpec::new(HoldScope::Tenant { tenant: "bank".into() }));

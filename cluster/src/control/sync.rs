@@ -12,7 +12,7 @@ use nethical_audit::body;
 use nethical_env::timeout;
 use nethical_ledger::command::{ApplyControlV1, CommandV1, HeaderV1};
 use nethical_policy::default_bundle_text;
-use nethical_protocol::control::{RevisedFact, TenantSpec};
+use nethical_protocol::control::{Author, RevisedFact, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
 use nethical_protocol::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
@@ -321,7 +321,7 @@ async fn activate_first_policy(client: &Arc<ControlClient>) {
         let _ = propose_as_leader(
             client,
             &control,
-            "",
+            &Author::cluster(),
             ControlCommandV1::FirstPolicy { digest: Sha256::digest(&text), text },
         )
         .await;
@@ -342,7 +342,10 @@ mod tests {
         let mut state = ControlState::default();
         for turn in 0..1_000 {
             let change = ControlCommandV1::Block { network: "192.0.2.1".to_owned(), reason: turn.to_string() };
-            state.apply(&ChangeV1 { now_ns: 1, by: "4f1c9a27d0e3".to_owned(), change }, EventPosition::default());
+            state.apply(
+                &ChangeV1 { now_ns: 1, by: Author::cluster_wide("4f1c9a27d0e3"), change },
+                EventPosition::default(),
+            );
         }
 
         let view = ControlView::of(&state, &Keyring::default(), &Prepared::default()).expect("it loads");

@@ -1,6 +1,8 @@
 //! Marks completed erasures as closed. The number of open erasures is limited
 //! ([`crate::rules::erasures`]), and closed erasures do not count towards that limit.
 
+use nethical_protocol::control::Author;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +40,13 @@ pub async fn run(erasure: Arc<Erasure>) {
         }
         if !complete.is_empty() {
             // If the proposal fails, the next check retries it.
-            let _ = propose_as_leader(&erasure.control, &control, "", ControlCommandV1::CloseErasures(complete)).await;
+            let _ = propose_as_leader(
+                &erasure.control,
+                &control,
+                &Author::cluster(),
+                ControlCommandV1::CloseErasures(complete),
+            )
+            .await;
         }
     }
 }

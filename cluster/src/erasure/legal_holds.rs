@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use nethical_ledger::retention::grace_ns;
 use nethical_protocol::api::{LegalHoldView, RetentionView};
+use nethical_protocol::control::Author;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::probe;
@@ -30,7 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const VIEWS_MAX: usize = 1_000;
 
 /// Sets a legal hold. Repeating the request returns the existing hold.
-pub async fn set(erasure: Arc<Erasure>, by: &str, spec: LegalHoldSpec) -> Result<LegalHoldView, Problem> {
+pub async fn set(erasure: Arc<Erasure>, by: &Author, spec: LegalHoldSpec) -> Result<LegalHoldView, Problem> {
     let tenant = tenant_of(&erasure, &spec.tenant).await?;
     let asked = hold_of(&tenant, spec)?;
     let ack =
@@ -50,10 +51,9 @@ pub async fn set(erasure: Arc<Erasure>, by: &str, spec: LegalHoldSpec) -> Result
 }
 
 /// Lifts a legal hold. Repeating the request has no effect.
-pub async fn lift(erasure: Arc<Erasure>, credential: &str, id: u64, by: String) -> Result<LegalHoldView, Problem> {
+pub async fn lift(erasure: Arc<Erasure>, author: &Author, id: u64, by: String) -> Result<LegalHoldView, Problem> {
     let id = ControlRevision(id);
-    let ack =
-        change::submit_change_as(&erasure.control, credential, ControlCommandV1::LiftLegalHold { id, by }).await?;
+    let ack = change::submit_change_as(&erasure.control, author, ControlCommandV1::LiftLegalHold { id, by }).await?;
     wait_for_revision(&erasure, ack.revision).await?;
     Ok(LegalHoldView { unchanged: ack.unchanged, ..one(erasure, id).await? })
 }
@@ -70,6 +70,7 @@ pub async fn views(erasure: Arc<Erasure>, only: Option<u64>, tenant: Option<Stri
     let reports_of = erase::reports(&erasure).await;
     let awaiting = |tenant: &str, revision: ControlRevision| {
         let behind = reports_of(tenant)
+            .open
             .into_iter()
             .filter(|(_, report)| report.as_ref().is_none_or(|report| report.state.control_rev < revision));
         behind.map(|(group, _)| group).collect()

@@ -16,7 +16,7 @@ use nethical_audit::leaf::LeafV1;
 use nethical_audit_store::body::BodyV1;
 use nethical_ledger::agent::AgentHold;
 use nethical_protocol::api::{ActiveHoldView, HoldList, HoldQuery};
-use nethical_protocol::control::{ControlAck, HoldScope, HoldSpec};
+use nethical_protocol::control::{Author, ControlAck, HoldScope, HoldSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, NodeId};
 use nethical_protocol::limits::{HOLDS_MAX, HOLDS_PAGE_MAX};
@@ -289,7 +289,11 @@ fn of_agent(held: &HeldAgentV1, tenant: String, since_ns: Option<u64>, body: Opt
 ///
 /// # Errors
 /// Returns `not-held` if the scope has no hold.
-pub async fn lift_all(holds: &Arc<Holds>, by: &str, spec: &HoldSpec) -> Result<(ControlAck, Option<String>), Problem> {
+pub async fn lift_all(
+    holds: &Arc<Holds>,
+    by: &Author,
+    spec: &HoldSpec,
+) -> Result<(ControlAck, Option<String>), Problem> {
     let lift = || submit_change_as(&holds.control, by, ControlCommandV1::LiftHold(spec.clone()));
     let mut ack = lift().await?;
     for _ in 0..HOLDS_MAX {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use nethical_protocol::action::Action;
-use nethical_protocol::control::{ControlAck, HoldScope};
+use nethical_protocol::control::{Author, ControlAck, HoldScope};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 
@@ -49,7 +49,7 @@ pub fn check_named(holds: &Holds, scope: &HoldScope) -> Result<(), Problem> {
 }
 
 /// Lifts the automatic holds on a scope. Returns `None` if it is known to have none.
-pub async fn release(holds: &Arc<Holds>, by: &str, scope: &HoldScope) -> Result<Option<ControlAck>, Problem> {
+pub async fn release(holds: &Arc<Holds>, by: &Author, scope: &HoldScope) -> Result<Option<ControlAck>, Problem> {
     let (tenant, purpose, name) = match scope {
         HoldScope::User { tenant, user } => (tenant, "user", user),
         HoldScope::Session { tenant, session } => (tenant, "session", session),

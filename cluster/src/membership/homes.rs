@@ -67,7 +67,7 @@ async fn order(
     spec.residency.sort_unstable();
     spec.residency.dedup();
     let name = spec.name.clone();
-    let ack = submit_change_as(&membership.control, &by.credential, ChangeRulesV1::Topology(change(spec))).await?;
+    let ack = submit_change_as(&membership.control, &by.author(), ChangeRulesV1::Topology(change(spec))).await?;
     let topology = current(membership).await?;
     let present = present(membership);
     let topology = as_reached(&topology, |node| present.contains(&node));

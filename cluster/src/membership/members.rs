@@ -105,7 +105,7 @@ pub async fn order(
         return Ok(listed(&membership, moves));
     }
     if is_new {
-        submit_change_as(&membership.control, &by.credential, ChangeRulesV1::Topology(ordered)).await?;
+        submit_change_as(&membership.control, &by.author(), ChangeRulesV1::Topology(ordered)).await?;
         current(&membership).await?;
     }
     Ok(MemberList { unchanged: !is_new, ..list(membership).await })

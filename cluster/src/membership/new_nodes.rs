@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use nethical_protocol::control::Credential;
 use nethical_protocol::control::caller::forbidden;
+use nethical_protocol::control::{Author, Credential};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::ring::RingNode;
@@ -81,7 +81,9 @@ pub async fn admit(membership: &Arc<Membership>, request: &JoinRequest) -> Resul
             return Err(address_conflict(membership, other).await);
         }
         let change = admission_of(&topology, request)?;
-        match submit_change_as(&membership.control, &token.id, ChangeRulesV1::Topology(change)).await {
+        match submit_change_as(&membership.control, &Author::cluster_wide(&token.id), ChangeRulesV1::Topology(change))
+            .await
+        {
             // The change was valid for `topology`, so a concurrent join has taken the id.
             Err(problem) if problem.code == Code::InvalidChange => {}
             committed => drop(committed?),

@@ -414,7 +414,7 @@ pub async fn order(
         return Ok(PartitionView { moving, ..reports.view(placement, &present) });
     }
     if is_new {
-        submit_change_as(&membership.control, &by.credential, ChangeRulesV1::Topology(ordered)).await?;
+        submit_change_as(&membership.control, &by.author(), ChangeRulesV1::Topology(ordered)).await?;
     }
     let topology = current(&membership).await?;
     Ok(PartitionView { unchanged: !is_new, ..reports.view(topology.placement(group).unwrap_or(placement), &present) })

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nethical_env::timeout;
+use nethical_protocol::control::Author;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::topology::{Change, MemberState, Topology};
 use nethical_protocol::{probe, sometimes};
@@ -220,7 +221,7 @@ async fn step(membership: &Arc<Membership>, due: Option<Change>) {
     tracing::info!(change = %proposal.describe(), "proposing a topology change");
 
     let request = ControlCommandV1::Topology(proposal);
-    match propose_as_leader(&membership.control, &control, "", request).await {
+    match propose_as_leader(&membership.control, &control, &Author::cluster(), request).await {
         Ok(_) => sometimes!(true, "a partition was placed on other nodes"),
         Err(problem) => tracing::debug!(%problem, "topology change failed; retrying"),
     }

@@ -58,8 +58,14 @@ pub async fn adjust(quota: Arc<Quota>, caller: Arc<Caller>, asked: AdjustmentReq
     }
 
     let call = Action { request_id, issued_at_ms, tenant, ..call };
-    let correction =
-        Some(CorrectionV1 { by: caller.name.clone(), party: LimitOwner::of(&caller), reason, decision, date, person });
+    let correction = Some(CorrectionV1 {
+        by: caller.name.clone(),
+        party: LimitOwner::of(&caller.author()),
+        reason,
+        decision,
+        date,
+        person,
+    });
     let request = ChargeRequestV1 { call, amounts: amounts.into_iter().collect(), is_estimated: false, correction };
     let receipt = submit(&quota, request).await?;
     let view = quota.rules.view();

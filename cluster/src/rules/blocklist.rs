@@ -25,7 +25,7 @@ pub(super) fn fold(blocks: &mut Blocks, event: &RevisedEventV1) {
         let entry = BlockedNetwork {
             network: network.clone(),
             reason: reason.clone(),
-            by: event.by.clone(),
+            by: event.by.credential.clone(),
             since_ns: event.at_ns,
         };
         blocks.insert(network.clone(), entry);
@@ -110,12 +110,14 @@ pub(super) fn remove(state: &ControlState, text: &str) -> Result<Option<EventV1>
 
 #[cfg(test)]
 mod tests {
+    use nethical_protocol::control::Author;
+
     use super::*;
     use crate::rules::signing_keys::EventPosition;
     use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1};
 
     fn submit(state: &mut ControlState, change: ControlCommandV1) -> Result<u64, Code> {
-        match state.apply(&ChangeV1 { now_ns: 7, by: "a1".into(), change }, EventPosition::default()) {
+        match state.apply(&ChangeV1 { now_ns: 7, by: Author::cluster_wide("a1"), change }, EventPosition::default()) {
             ChangeResult::Revision(revision) | ChangeResult::Unchanged(revision) => Ok(revision.0),
             ChangeResult::Refused(problem) => Err(problem.code),
         }

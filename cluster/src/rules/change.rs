@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 
+use nethical_protocol::control::Author;
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{ControlRevision, GroupId};
 use nethical_protocol::version::ClusterVersion;
@@ -53,9 +54,8 @@ impl ControlEntryV1 {
 pub struct ChangeV1 {
     /// The leader's wall-clock time, in nanoseconds since the Unix epoch.
     pub now_ns: u64,
-    /// Id of the credential that requested the change, or empty if the cluster made the change
-    /// automatically.
-    pub by: String,
+    /// Who requested the change.
+    pub by: Author,
     /// The requested change.
     pub change: ControlCommandV1,
 }

@@ -7,12 +7,13 @@ use nethical_analysis::detect;
 use nethical_analysis::names::with_server;
 use nethical_policy::is_zone;
 use nethical_protocol::control::caller::forbidden;
-use nethical_protocol::control::{HoldScope, HoldSpec, TenantSpec};
+use nethical_protocol::control::{Author, HoldScope, HoldSpec, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{HOLDS_MAX, TENANTS_MAX, TOOL_PATTERNS_MAX};
 
 use super::{ControlState, EventV1, check_name, check_tenant, invalid};
+use crate::rules::authors::Item;
 use crate::rules::holds::HeldScope;
 use crate::rules::tools::{TOOL_ALIASES_MAX, alias_target, is_pattern};
 use crate::rules::{homes, tools};
@@ -142,7 +143,7 @@ pub fn required_tenant(scope: &HoldScope) -> Option<&str> {
     }
 }
 
-pub(super) fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<EventV1>, Problem> {
+pub(super) fn place_hold(state: &ControlState, by: &Author, spec: &HoldSpec) -> Result<Option<EventV1>, Problem> {
     if matches!(spec.scope, HoldScope::Agent { .. }) {
         return Err(invalid("a hold on a single agent must be sent to that agent's partition"));
     }
@@ -154,7 +155,9 @@ pub(super) fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option
     spec.check_release()?;
     tenant.map_or(Ok(()), |tenant| check_tenant(state, tenant))?;
     let in_force = holds(state);
-    if in_force.values().any(|held| is_same(&held.spec, spec) && held.approved_by.is_empty()) {
+    let has_same_owner = |id: ControlRevision| state.authors().is_clusters(&Item::Hold(id)) == by.is_cluster_wide;
+    if in_force.iter().any(|(id, held)| is_same(&held.spec, spec) && held.approved_by.is_empty() && has_same_owner(*id))
+    {
         return Ok(None);
     }
     // The cluster has `HOLDS_MAX` slots for active holds. A tenant may add a hold only while it
@@ -163,8 +166,8 @@ pub(super) fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option
     //
     // Holds placed with cluster-wide credentials are counted separately, so a tenant that reaches
     // its maximum does not prevent an operator from placing a hold on it.
-    let own = in_force.values().filter(|held| held.spec.scope.tenant() == spec.scope.tenant());
-    let own = own.filter(|held| held.spec.authority.is_cluster_wide == spec.authority.is_cluster_wide).count();
+    let own = in_force.iter().filter(|(_, held)| held.spec.scope.tenant() == spec.scope.tenant());
+    let own = own.filter(|(id, _)| has_same_owner(**id)).count();
     if own >= HOLDS_MAX.saturating_sub(in_force.len()) {
         return Err(invalid(format!(
             "too many active holds: credentials of your kind (tenant or cluster-wide) have already placed {own} for \
@@ -175,11 +178,12 @@ pub(super) fn place_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option
         0 => 0,
         seconds => state.now_ns().saturating_add(seconds.saturating_mul(1_000_000_000)),
     };
-    let spec = HoldSpec { approver: String::new(), allow_unmatched: false, ..spec.clone() };
+    let spec =
+        HoldSpec { approver: String::new(), allow_unmatched: false, authority: Default::default(), ..spec.clone() };
     Ok(Some(EventV1::Hold { spec, until_ns }))
 }
 
-pub(super) fn lift_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<EventV1>, Problem> {
+pub(super) fn lift_hold(state: &ControlState, by: &Author, spec: &HoldSpec) -> Result<Option<EventV1>, Problem> {
     // One request lifts at most one hold. If a scope has several holds, the caller repeats the
     // request until it has no effect or no hold remains.
     let mut refused = None;
@@ -188,7 +192,7 @@ pub(super) fn lift_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<
         return Err(Problem::new(Code::NotHeld, format!("{} is not held: it has no active hold to lift", spec.scope)));
     }
     for (id, held) in in_force {
-        match release_event(id, held, spec) {
+        match release_event(state, by, id, held, spec) {
             Ok(None) => {}
             Ok(event) => return Ok(event),
             Err(problem) => refused = Some(problem),
@@ -200,11 +204,17 @@ pub(super) fn lift_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<
 /// Returns the event for one person's request to lift a hold. The event lifts the hold, or only
 /// records the person's approval if more approvals are required. Returns `None` if this person has
 /// already approved.
-fn release_event(id: ControlRevision, held: &HeldScope, request: &HoldSpec) -> Result<Option<EventV1>, Problem> {
+fn release_event(
+    state: &ControlState,
+    by: &Author,
+    id: ControlRevision,
+    held: &HeldScope,
+    request: &HoldSpec,
+) -> Result<Option<EventV1>, Problem> {
     let approver = request.approver.as_str();
     let names = &held.spec.approver_names;
-    let is_cluster_wide = held.spec.authority.is_cluster_wide;
-    if names.is_empty() && is_cluster_wide && !request.authority.is_cluster_wide {
+    let is_cluster_wide = state.authors().is_clusters(&Item::Hold(id));
+    if names.is_empty() && is_cluster_wide && !by.is_cluster_wide {
         return Err(forbidden(format!(
             "hold {id} was placed by a cluster-wide credential; lifting it also requires a cluster-wide credential"
         )));
@@ -235,8 +245,7 @@ fn release_event(id: ControlRevision, held: &HeldScope, request: &HoldSpec) -> R
 /// Returns `true` if neither hold expires and both have the same scope, effect and release
 /// conditions.
 fn is_same(held: &HoldSpec, spec: &HoldSpec) -> bool {
-    let release =
-        |spec: &HoldSpec| (spec.approvers.max(1), spec.approver_names.clone(), spec.authority.is_cluster_wide);
+    let release = |spec: &HoldSpec| (spec.approvers.max(1), spec.approver_names.clone());
     let lasts = held.ttl_s == 0 && spec.ttl_s == 0;
     lasts && held.scope == spec.scope && held.effect == spec.effect && release(held) == release(spec)
 }

@@ -3,7 +3,7 @@
 
 use nethical_protocol::control::caller::HoldAuthority;
 use nethical_protocol::control::{
-    CalendarWindow, KeyPart, LimitEdit, LimitKind, LimitOwner, LimitSpec, Placement, Redaction, ZoneOffset,
+    CalendarWindow, KeyPart, LimitEdit, LimitKind, LimitSpec, Placement, Redaction, ZoneOffset,
 };
 use nethical_protocol::decision::LimitMode;
 use nethical_protocol::limits::LIMIT_NAMES_MAX;
@@ -13,10 +13,15 @@ use super::super::signing_keys::EventPosition;
 use super::super::{ChangeResult, ChangeV1, ControlCommandV1};
 use super::*;
 
-const EDIT: LimitEdit = LimitEdit { by: LimitOwner::Tenant, create_only: false, reset_usage: true };
+const EDIT: LimitEdit = LimitEdit { create_only: false, reset_usage: true };
 
 fn change(state: &mut ControlState, change: ControlCommandV1) -> ChangeResult {
-    state.apply(&ChangeV1 { now_ns: 1_000, by: String::new(), change }, EventPosition::default())
+    let is_cluster_wide = match &change {
+        ControlCommandV1::PlaceHold(spec) | ControlCommandV1::LiftHold(spec) => spec.authority.is_cluster_wide,
+        _ => true,
+    };
+    let by = Author { credential: "a1".to_owned(), is_cluster_wide };
+    state.apply(&ChangeV1 { now_ns: 1_000, by, change }, EventPosition::default())
 }
 
 fn tenant(name: &str, placement: Placement) -> ControlCommandV1 {
@@ -319,7 +324,7 @@ fn a_replaced_limit_keeps_its_number_and_a_recreated_limit_gets_a_new_number() {
     let mut wider = limit("t", vec![]);
     wider.kind = LimitKind::Budget { cap: 5, window_s: 60 };
     change(&mut state, ControlCommandV1::PutLimit(wider, EDIT));
-    change(&mut state, ControlCommandV1::RemoveLimit { tenant: "t".into(), id: "l".into(), by: LimitOwner::Tenant });
+    change(&mut state, ControlCommandV1::RemoveLimit { tenant: "t".into(), id: "l".into() });
     change(&mut state, ControlCommandV1::PutLimit(limit("t", vec![]), EDIT));
     let numbers: Vec<u32> = state
         .logged()

@@ -14,6 +14,7 @@ use nethical_protocol::control::{Credential, HoldScope, LimitSpec, TenantSpec};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
 use nethical_protocol::topology::{Change, Topology};
 
+use super::authors::{Authors, Item};
 use super::blocklist::{self, Blocks};
 use super::channels::Channels;
 use super::credentials::issuers::Issuers;
@@ -83,6 +84,7 @@ pub struct Config {
     prices: Arc<Prices>,
     channels: Channels,
     topology: Option<Arc<Topology>>,
+    authors: Authors,
     /// Revision that began the latest handoff of hash slots, or 0 if there was none.
     pub(super) last_handoff: ControlRevision,
     /// Sum of [`Config::item_bytes`] over all items.
@@ -99,6 +101,7 @@ impl Config {
 
         self.items_bytes = self.items_bytes.saturating_sub(self.item_bytes(event) as u64);
         self.update_maps(event);
+        self.authors.fold(event);
         self.items_bytes = self.items_bytes.saturating_add(self.item_bytes(event) as u64);
         self.log.push(event);
     }
@@ -139,7 +142,7 @@ impl Config {
                 self.removed_limits.insert(revision, *number, id.clone());
             }
             EventV1::Hold { .. } | EventV1::HoldVoiced { .. } => self.holds.fold(revised),
-            EventV1::OffenderReleased { .. } => {}
+            EventV1::OffenderReleased { .. } | EventV1::RecoveryKeyReplaced | EventV1::Claimed(_) => {}
             EventV1::HoldLifted { id, .. } => {
                 self.holds.fold(revised);
                 self.log.redact(*id);
@@ -224,19 +227,23 @@ impl Config {
     /// revision `horizon`.
     pub(super) fn truncate(&mut self, compacted: ControlRevision, horizon: ControlRevision) {
         self.log.truncate(compacted, horizon);
-        self.holds.expire(self.log.compacted(), self.log.latest_ns());
+        for id in self.holds.expire(self.log.compacted(), self.log.latest_ns()) {
+            self.authors.forget(&Item::Hold(id));
+        }
 
         let horizon = self.log.horizon();
         self.removed_limits.expire(horizon);
-        self.credentials.revoked.expire(horizon);
+        for (id, ()) in self.credentials.revoked.expire(horizon) {
+            self.authors.retire(&id);
+        }
         self.issuers.removed.expire(horizon);
         self.grants.removed.expire(horizon);
         legal_holds::forget_lifted(&mut self.legal_holds, horizon);
     }
 
-    /// Returns the size of the items and the log, as counted towards `RULES_BYTES_MAX`.
+    /// Returns the size of the items, their authors and the log, as counted towards `RULES_BYTES_MAX`.
     pub(super) fn bytes(&self) -> u64 {
-        self.items_bytes.saturating_add(self.log.bytes())
+        self.items_bytes.saturating_add(self.authors.bytes()).saturating_add(self.log.bytes())
     }
 
     /// Returns the newest applied revision.
@@ -253,6 +260,11 @@ impl Config {
     /// the compaction horizon.
     pub fn change(&self, revision: u64) -> Option<Arc<ChangeSummaryV1>> {
         self.log.summary(ControlRevision(revision)).cloned()
+    }
+
+    /// Returns the authors of all items.
+    pub fn authors(&self) -> &Authors {
+        &self.authors
     }
 
     /// Returns a tenant's settings and its encrypted key.

@@ -10,7 +10,7 @@ use nethical_protocol::sha256::Sha256;
 
 use nethical_protocol::control::caller::{Caller, Permission, Role, forbidden};
 use nethical_protocol::control::{
-    ADMIN_TOKEN_PREFIX, Credential, CredentialMatch, JOIN_TOKEN_PREFIX, KEY_PREFIX, Lineage, Proof,
+    ADMIN_TOKEN_PREFIX, Author, Credential, CredentialMatch, JOIN_TOKEN_PREFIX, KEY_PREFIX, Lineage, Proof,
 };
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
@@ -278,6 +278,7 @@ pub fn caller_of(credential: &Credential) -> Caller {
 /// the request was retried. Fails if the credential has been revoked.
 pub(super) fn put(
     state: &ControlState,
+    by: &Author,
     asked: &Credential,
     ttl_s: u64,
     replaces: Option<&(String, u64)>,
@@ -296,7 +297,7 @@ pub(super) fn put(
     if held.was_revoked(&asked.id) {
         return Err(invalid(format!("credential {} was created and has since been revoked", asked.id)));
     }
-    check_creator(state, &asked.by)?;
+    check_creator(state, &by.credential)?;
     if asked.role == Role::Join && ttl_s == 0 {
         return Err(invalid("a join token must expire; set its lifetime"));
     }
@@ -309,10 +310,9 @@ pub(super) fn put(
     let replaces = replaces.map(|(old, overlap_s)| ends(held, old, *overlap_s, now_ns)).transpose()?;
     let until_ns = if ttl_s == 0 { 0 } else { now_ns.saturating_add(ttl_s.saturating_mul(SECOND_NS)) };
     let old = replaces.as_ref().map(|(old, _)| old.clone());
-    let minted_at = minted_at(held, asked, old.as_deref(), ControlRevision(state.revision().0 + 1));
-    let lineage =
-        Lineage { parent: asked.by.clone(), replaces: old, minted_at, is_by_cluster: asked.lineage.is_by_cluster };
-    let credential = Credential { until_ns, since_ns: now_ns, lineage, ..asked.clone() };
+    let minted_at = minted_at(held, by, old.as_deref(), ControlRevision(state.revision().0 + 1));
+    let lineage = Lineage { parent: by.credential.clone(), replaces: old, minted_at };
+    let credential = Credential { until_ns, since_ns: now_ns, by: by.credential.clone(), lineage, ..asked.clone() };
     make_room(held, &credential, now_ns)?;
     Ok(Some(EventV1::Credential { credential, replaces }))
 }
@@ -336,7 +336,7 @@ pub(super) fn add_admin_token(state: &ControlState, mark: &CredentialMatch) -> O
         until_ns: 0,
         since_ns: state.now_ns(),
         by: String::new(),
-        lineage: Lineage { is_by_cluster: true, ..Lineage::default() },
+        lineage: Lineage::default(),
     };
     Some(EventV1::Credential { credential, replaces: None })
 }
@@ -351,18 +351,12 @@ pub(crate) fn admin_token_id(earlier: usize) -> String {
 ///
 /// This value stops a tenant from impersonating a hold's approver by creating a key with the
 /// approver's name, and from joining an approver group of the cluster.
-fn minted_at(held: &Credentials, asked: &Credential, old: Option<&str>, revision: ControlRevision) -> ControlRevision {
-    let by_tenant = match held.get(&asked.by) {
-        // A caller who rotates their own key keeps the same identity.
-        Some(creator) if old == Some(creator.id.as_str()) => return creator.lineage.minted_at,
-        Some(creator) => !creator.tenant.is_empty(),
-        // The creator may have used an OIDC token. A token's credential id does not show whether
-        // the caller is tenant-scoped, so the node that authenticated the caller reports that.
-        None => asked.by.contains(':') && !asked.tenant.is_empty() && !asked.lineage.is_by_cluster,
-    };
+fn minted_at(held: &Credentials, by: &Author, old: Option<&str>, revision: ControlRevision) -> ControlRevision {
     // A rotation keeps the key's name, so the new key inherits `minted_at`.
     let inherited = old.and_then(|old| held.get(old)).map_or(ControlRevision(0), |old| old.lineage.minted_at);
-    if by_tenant { revision } else { inherited }
+    // A caller who rotates their own key keeps the same identity.
+    let is_own = old == Some(by.credential.as_str());
+    if by.is_cluster_wide || is_own { inherited } else { revision }
 }
 
 /// Fails if the creating credential was revoked after the request was authenticated. The new

@@ -41,7 +41,7 @@ pub(super) fn close(state: &ControlState, ids: &[ControlRevision]) -> Option<Eve
 
 #[cfg(test)]
 mod tests {
-    use nethical_protocol::control::TenantSpec;
+    use nethical_protocol::control::{Author, TenantSpec};
     use nethical_protocol::ids::KeyedId;
 
     use super::*;
@@ -49,7 +49,7 @@ mod tests {
     use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1};
 
     fn submit(state: &mut ControlState, change: ControlCommandV1) -> Option<ControlRevision> {
-        match state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default()) {
+        match state.apply(&ChangeV1 { now_ns: 1, by: Author::cluster(), change }, EventPosition::default()) {
             ChangeResult::Revision(revision) => Some(revision),
             ChangeResult::Unchanged(_) | ChangeResult::Refused(_) => None,
         }

@@ -80,15 +80,16 @@ impl Holds {
     }
 
     /// Drops the long-expired holds that were placed up to revision `compacted`. A later hold stays,
-    /// because a restore that rewinds log time may replay it and must then lift it.
-    pub(super) fn expire(&mut self, compacted: ControlRevision, now_ns: u64) {
+    /// because a restore that rewinds log time may replay it and must then lift it. Returns their ids.
+    pub(super) fn expire(&mut self, compacted: ControlRevision, now_ns: u64) -> Vec<ControlRevision> {
         let is_old =
             |held: &HeldScope| held.until_ns != 0 && now_ns.saturating_sub(held.until_ns) >= EXPIRED_RETAINED_NS;
         let old = self.all().filter(|(id, held)| *id <= compacted && is_old(held));
         let ids: Vec<ControlRevision> = old.map(|(id, _)| id).collect();
-        for id in ids {
-            self.placed.remove(&id);
+        for id in &ids {
+            self.placed.remove(id);
         }
+        ids
     }
 
     /// Returns all holds, including expired holds, oldest first.

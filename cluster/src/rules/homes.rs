@@ -188,6 +188,7 @@ pub(super) fn settle(state: &ControlState, settlement: &HomeRulesResultV1) -> Re
 
 #[cfg(test)]
 mod tests {
+    use nethical_protocol::control::Author;
     use nethical_protocol::ids::GroupId;
     use nethical_protocol::ring::RingNode;
     use nethical_protocol::topology::Change;
@@ -199,7 +200,7 @@ mod tests {
     use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1};
 
     fn submit(state: &mut ControlState, change: ControlCommandV1) -> Result<(), Code> {
-        match state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default()) {
+        match state.apply(&ChangeV1 { now_ns: 1, by: Author::cluster(), change }, EventPosition::default()) {
             ChangeResult::Refused(problem) => Err(problem.code),
             _ => Ok(()),
         }
@@ -295,11 +296,11 @@ mod tests {
         assert_eq!(put(&mut state, &[("jp-*", "tokyo")]), Ok(()));
         let handoff = Handoff { id: 1, from: GroupId(2), to: GroupId(3), slots: Vec::new(), decision: None };
         let change = Change::HandoffBegun(handoff);
-        state.push(EventV1::Topology(TopologyChangeV1 { bootstrapped: None, change }), "");
+        state.push(EventV1::Topology(TopologyChangeV1 { bootstrapped: None, change }), &Author::cluster());
         report(&mut state, 2, true);
         assert_eq!(home(&state, "jp-1"), "pending");
         let change = Change::Unpinned { group: GroupId(2) };
-        state.push(EventV1::Topology(TopologyChangeV1 { bootstrapped: None, change }), "");
+        state.push(EventV1::Topology(TopologyChangeV1 { bootstrapped: None, change }), &Author::cluster());
         state.compact(state.revision(), 0);
         report(&mut state, 2, true);
         assert_eq!(home(&state, "jp-1"), "pending", "also once the handoff's event is dropped");

@@ -1,7 +1,7 @@
 //! Tests legal holds in the control state: refused erasures, the maximum number of holds and
 //! repeated requests.
 
-use nethical_protocol::control::TenantSpec;
+use nethical_protocol::control::{Author, TenantSpec};
 use nethical_protocol::ids::KeyedId;
 
 use super::*;
@@ -16,7 +16,7 @@ fn control() -> ControlState {
 }
 
 fn submit(state: &mut ControlState, change: ControlCommandV1) -> Result<u64, Problem> {
-    match state.apply(&ChangeV1 { now_ns: 7, by: String::new(), change }, EventPosition::default()) {
+    match state.apply(&ChangeV1 { now_ns: 7, by: Author::cluster(), change }, EventPosition::default()) {
         ChangeResult::Revision(revision) | ChangeResult::Unchanged(revision) => Ok(revision.0),
         ChangeResult::Refused(problem) => Err(problem),
     }

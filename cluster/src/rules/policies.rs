@@ -35,7 +35,7 @@ pub struct Provenance {
 impl Provenance {
     /// Returns the provenance of the bundle that `event` stores.
     pub fn of(event: &RevisedEventV1) -> Self {
-        Self { at_ns: event.at_ns, by: event.by.clone() }
+        Self { at_ns: event.at_ns, by: event.by.credential.clone() }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use nethical_protocol::control::ControlFact;
+use nethical_protocol::control::{Author, ControlFact};
 
 use super::super::{ChangeResult, ChangeV1, ControlCommandV1, ControlState};
 use super::*;
@@ -18,7 +18,7 @@ fn text(bytes: usize) -> String {
 }
 
 fn submit(state: &mut ControlState, change: ControlCommandV1) -> ChangeResult {
-    state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default())
+    state.apply(&ChangeV1 { now_ns: 1, by: Author::cluster(), change }, EventPosition::default())
 }
 
 fn put(number: u8, bytes: usize) -> ControlCommandV1 {

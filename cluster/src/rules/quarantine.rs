@@ -120,7 +120,7 @@ pub(super) fn fact_of(tenant: KeyedId, spec: &QuarantineSpec) -> QuarantineFact 
 
 #[cfg(test)]
 mod tests {
-    use nethical_protocol::control::TenantSpec;
+    use nethical_protocol::control::{Author, TenantSpec};
     use nethical_protocol::error::Code;
     use nethical_protocol::ids::ControlRevision;
     use nethical_protocol::settings::quarantine::HoldEffect;
@@ -132,7 +132,7 @@ mod tests {
     fn put(state: &mut ControlState, tenant: &str, rules: &str) -> ChangeResult {
         let rules = serde_json::from_str(rules).expect("rules");
         let change = ControlCommandV1::PutQuarantine(QuarantineSpec { tenant: tenant.into(), rules });
-        state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default())
+        state.apply(&ChangeV1 { now_ns: 1, by: Author::cluster(), change }, EventPosition::default())
     }
 
     #[test]
@@ -142,7 +142,7 @@ mod tests {
         state.apply(
             &ChangeV1 {
                 now_ns: 1,
-                by: String::new(),
+                by: Author::cluster(),
                 change: ControlCommandV1::PutTenant { spec, wrapped_key: vec![] },
             },
             EventPosition::default(),

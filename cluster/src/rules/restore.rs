@@ -1,6 +1,6 @@
 //! The control events that a cluster records immediately after it is restored from a backup.
 
-use nethical_protocol::control::{HoldScope, HoldSpec};
+use nethical_protocol::control::{Author, HoldScope, HoldSpec};
 use nethical_protocol::error::Problem;
 use nethical_protocol::topology::{Change, Topology};
 
@@ -23,19 +23,19 @@ impl ControlState {
         let wrong_ns = topology.restores.last().and_then(|restore| restore.rewound_from_ns);
         self.now_ns = if wrong_ns.is_some() { now_ns } else { now_ns.max(self.now_ns) };
         let now_ns = self.now_ns;
+        let by = Author::cluster();
         for event in wrong_ns.map(|wrong_ns| self.endings(wrong_ns)).unwrap_or_default() {
-            self.push(event, "");
+            self.push(event, &by);
         }
         for event in grants::cleanup_events(self, None) {
-            self.push(event, "");
+            self.push(event, &by);
         }
         let change = Change::Restored(Box::new(topology.clone()));
-        self.push(EventV1::Topology(TopologyChangeV1 { bootstrapped: None, change }), "");
-        self.push(EventV1::Signing(SigningEventV1::Restored { leaf: leaves, at_ns: self.now_ns }), "");
+        self.push(EventV1::Topology(TopologyChangeV1 { bootstrapped: None, change }), &by);
+        self.push(EventV1::Signing(SigningEventV1::Restored { leaf: leaves, at_ns: self.now_ns }), &by);
         let reason = format!("restored from the backup (starting era {}): review the restore report", topology.era());
-        let mut hold = HoldSpec { reason, ..HoldSpec::new(HoldScope::All) };
-        hold.authority.is_cluster_wide = true;
-        let change = ChangeV1 { now_ns, by: String::new(), change: ControlCommandV1::PlaceHold(hold) };
+        let hold = HoldSpec { reason, ..HoldSpec::new(HoldScope::All) };
+        let change = ChangeV1 { now_ns, by, change: ControlCommandV1::PlaceHold(hold) };
         match self.apply(&change, EventPosition { term: 0, leaves }) {
             ChangeResult::Refused(problem) => Err(problem),
             ChangeResult::Revision(_) | ChangeResult::Unchanged(_) => Ok(()),

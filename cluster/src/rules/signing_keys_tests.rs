@@ -1,5 +1,6 @@
 //! Tests each step of signing key rotation, and the requests that are refused.
 
+use nethical_protocol::control::Author;
 use nethical_protocol::limits::NAME_BYTES_MAX;
 
 use super::super::{ChangeResult, ChangeV1, ControlCommandV1};
@@ -7,7 +8,7 @@ use super::*;
 
 fn submit(state: &mut ControlState, now_s: u64, position: EventPosition, command: SigningCommandV1) -> ChangeResult {
     state.apply(
-        &ChangeV1 { now_ns: now_s * NANOS, by: String::new(), change: ControlCommandV1::Signing(command) },
+        &ChangeV1 { now_ns: now_s * NANOS, by: Author::cluster(), change: ControlCommandV1::Signing(command) },
         position,
     )
 }

@@ -142,11 +142,15 @@ impl<K: Ord + Clone, V: Clone> Tombstones<K, V> {
         self.by_key.get(key).map(|(_, value)| value)
     }
 
-    /// Drops the tombstones up to and including revision `horizon`.
-    pub(super) fn expire(&mut self, horizon: ControlRevision) {
+    /// Drops the tombstones up to and including revision `horizon`, and returns them, oldest first.
+    pub(super) fn expire(&mut self, horizon: ControlRevision) -> Vec<(K, V)> {
+        let mut expired = Vec::new();
         while let Some((_, key)) = self.by_revision.pop_through(&horizon) {
-            self.by_key.remove(&key);
+            if let Some((_, value)) = self.by_key.remove(&key) {
+                expired.push((key, value));
+            }
         }
+        expired
     }
 }
 

@@ -316,14 +316,14 @@ fn event(tenant: &str, id: KeyedId, what: BundleEventV1) -> EventV1 {
 
 #[cfg(test)]
 mod tests {
-    use nethical_protocol::control::TenantSpec;
+    use nethical_protocol::control::{Author, TenantSpec};
 
     use super::*;
     use crate::rules::signing_keys::EventPosition;
     use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1};
 
     fn submit(state: &mut ControlState, change: ControlCommandV1) -> ChangeResult {
-        state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default())
+        state.apply(&ChangeV1 { now_ns: 1, by: Author::cluster(), change }, EventPosition::default())
     }
 
     /// Returns a control state at revision 1 that contains the tenant `t`.

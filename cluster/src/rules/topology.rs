@@ -86,6 +86,7 @@ pub(super) fn event_of(state: &ControlState, request: &TopologyChangeV1) -> Resu
 
 #[cfg(test)]
 mod tests {
+    use nethical_protocol::control::Author;
     use nethical_protocol::ring::RingNode;
     use nethical_protocol::topology::MemberState;
 
@@ -101,7 +102,7 @@ mod tests {
         let mut drain = |bootstrapped: Topology, node| {
             let change = Change::Became { node: NodeId(node), state: MemberState::Draining };
             let change = ControlCommandV1::Topology(TopologyChangeV1 { bootstrapped: Some(bootstrapped), change });
-            state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition { term: 1, leaves: 0 })
+            state.apply(&ChangeV1 { now_ns: 1, by: Author::cluster(), change }, EventPosition { term: 1, leaves: 0 })
         };
         assert!(matches!(drain(bootstrapped.clone(), 2), ChangeResult::Revision(_)));
         assert!(matches!(drain(bootstrapped.clone(), 2), ChangeResult::Unchanged(_)), "it is drained already");

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use nethical_audit::keys::{Keyring, wrap};
 use nethical_protocol::control::caller::{HoldAuthority, Role};
 use nethical_protocol::control::{
-    AgentHome, Credential, CredentialMatch, HoldScope, HoldSpec, IssuerSpec, KeyPart, LimitEdit, LimitKind, LimitOwner,
+    AgentHome, Author, Credential, CredentialMatch, HoldScope, HoldSpec, IssuerSpec, KeyPart, LimitEdit, LimitKind,
     LimitSpec, TenantSpec, ZoneOffset,
 };
 use nethical_protocol::ids::KeyedId;
@@ -24,7 +24,11 @@ use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1, ControlState, Erasu
 const SECOND_NS: u64 = 1_000_000_000;
 
 fn submit(state: &mut ControlState, now_s: u64, change: ControlCommandV1) -> ChangeResult {
-    state.apply(&ChangeV1 { now_ns: now_s * SECOND_NS, by: "a1".into(), change }, EventPosition::default())
+    let by = match &change {
+        ControlCommandV1::PutCredential { credential, .. } => Author::cluster_wide(&credential.by),
+        _ => Author::cluster_wide("a1"),
+    };
+    state.apply(&ChangeV1 { now_ns: now_s * SECOND_NS, by, change }, EventPosition::default())
 }
 
 fn tenant(name: &str, text_search: bool) -> ControlCommandV1 {
@@ -87,7 +91,7 @@ fn change(step: usize, kind: u8, pick: u8, known: &[String]) -> ControlCommandV1
     match kind {
         0 => tenant(of, pick < 3),
         1 | 2 => ControlCommandV1::PutLimit(limit(of, &name, step as u64 + 1), LimitEdit::default()),
-        3 => ControlCommandV1::RemoveLimit { tenant: of.into(), id: name, by: LimitOwner::Tenant },
+        3 => ControlCommandV1::RemoveLimit { tenant: of.into(), id: name },
         4 => ControlCommandV1::PlaceHold(HoldSpec { approvers: pick % 3, ttl_s: u64::from(pick % 2) * 900, ..hold }),
         5 => ControlCommandV1::LiftHold(HoldSpec { approver: format!("p{}", step % 2), ..hold }),
         6 => created_by(old, credential(of, format!("k{step}"), 0, None)),
@@ -377,7 +381,7 @@ fn a_full_control_state_accepts_only_changes_that_add_no_configuration() {
     let mut state = ControlState::default();
     submit(&mut state, 1, tenant("bank", false));
     submit(&mut state, 1, ControlCommandV1::PutLimit(limit("bank", "one", 1), LimitEdit::default()));
-    state.config.items_bytes = RULES_BYTES_MAX - state.log().bytes();
+    state.config.items_bytes = RULES_BYTES_MAX - state.log().bytes() - state.authors().bytes();
     assert!(matches!(
         submit(&mut state, 1, ControlCommandV1::PutLimit(limit("bank", "two", 1), LimitEdit::default())),
         ChangeResult::Refused(_)
@@ -386,7 +390,7 @@ fn a_full_control_state_accepts_only_changes_that_add_no_configuration() {
         submit(&mut state, 1, ControlCommandV1::PlaceHold(HoldSpec::new(HoldScope::All))),
         ChangeResult::Revision(_)
     ));
-    let removal = ControlCommandV1::RemoveLimit { tenant: "bank".into(), id: "one".into(), by: LimitOwner::Tenant };
+    let removal = ControlCommandV1::RemoveLimit { tenant: "bank".into(), id: "one".into() };
     assert!(matches!(submit(&mut state, 1, removal), ChangeResult::Revision(_)));
     assert!(state.is_compaction_due(state.revision(), 256));
     state.compact(state.revision(), 0);

@@ -383,7 +383,7 @@ impl ControlView {
         let events = self.log().events_after(revision).take(count);
         let facts = events.map(|event| {
             let fact = self.fact_of(event).unwrap_or(ControlFact::Nothing);
-            RevisedFact { revision: event.revision, by: event.by.clone(), fact }
+            RevisedFact { revision: event.revision, by: event.by.credential.clone(), fact }
         });
         facts.collect()
     }
@@ -478,6 +478,8 @@ impl ControlView {
             | EventV1::Issuer(_)
             | EventV1::IssuerRemoved { .. }
             | EventV1::Keys(_)
+            | EventV1::RecoveryKeyReplaced
+            | EventV1::Claimed(_)
             | EventV1::Prices(_)
             | EventV1::Blocked { .. }
             | EventV1::Unblocked(_) => return None,

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use nethical_protocol::action::{Action, ActionKind, Cost};
-use nethical_protocol::control::{HoldScope, HoldSpec, TenantSpec};
+use nethical_protocol::control::{Author, HoldScope, HoldSpec, TenantSpec};
 use nethical_protocol::decision::{ActionOutcome, Decision, ItemAnswer, Verdict};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
@@ -132,13 +132,17 @@ fn raft_samples() -> Vec<Sample> {
 
 fn control_samples() -> Vec<Sample> {
     let tenant = EventV1::Tenant { spec: TenantSpec::named("t"), wrapped_key: vec![1; 60] };
-    let events = vec![RevisedEventV1 { revision: ControlRevision(1), by: "a1".into(), at_ns: 0, event: tenant }];
+    let events =
+        vec![RevisedEventV1 { revision: ControlRevision(1), by: Author::cluster_wide("a1"), at_ns: 0, event: tenant }];
     let hold = ControlCommandV1::PlaceHold(HoldSpec::new(HoldScope::Tenant { tenant: "t".into() }));
     let fetch = FetchRulesRequestV1 { node: 1, cursor: SnapshotCursorV1::default(), known: 2, applied: vec![(2, 3)] };
     vec![
         sample!(FetchRulesRequestV1, fetch),
         sample!(FetchRulesResponseV1, FetchRulesResponseV1::Page(RulesPageV1 { events, ..RulesPageV1::default() })),
-        sample!(ChangeRequestV1, ChangeRequestV1 { by: "a1".into(), change: ChangeRulesV1::Command(hold) }),
+        sample!(
+            ChangeRequestV1,
+            ChangeRequestV1 { by: Author::cluster_wide("a1"), change: ChangeRulesV1::Command(hold) }
+        ),
         sample!(BansV1, BansV1 { bans: vec![BanV1 { address: 1, number: 2, left_ms: 3 }] }),
     ]
 }

@@ -22,8 +22,10 @@ test("the overview is not green while a channel fails", async ({ cluster, page }
   const port = await serve((_, response) => response.writeHead(500).end());
   const url = `http://127.0.0.1:${port}/`;
   const dock = await cluster.tenant("dock");
-  await cluster.admin("channel", "put", "pager", "--tenant", "dock", "--webhook", url, "--region", "us-east-1");
-  await logIn(page, cluster.url(), await cluster.key("dora", "tenant-admin", "dock"));
+  const key = await cluster.key("dora", "tenant-admin", "dock");
+  const put = ["channel", "put", "pager", "--tenant", "dock", "--webhook", url, "--region", "us-east-1"];
+  await cluster.admin(...put, "--token", key);
+  await logIn(page, cluster.url(), key);
   await expect(page.locator(".notice.good")).toBeVisible();
 
   await dock.act("crane", "wire");

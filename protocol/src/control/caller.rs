@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::Author;
 use crate::error::{Code, Problem};
 use crate::ids::ControlRevision;
 use crate::wildcard;
@@ -215,6 +216,11 @@ impl Caller {
     /// Returns the attributes that determine which holds the caller may weaken or lift.
     pub fn authority(&self) -> HoldAuthority {
         HoldAuthority { is_cluster_wide: self.tenant.is_none(), minted_at: self.minted_at }
+    }
+
+    /// Returns the author of the caller's changes to the control state.
+    pub fn author(&self) -> Author {
+        Author { credential: self.credential.clone(), is_cluster_wide: self.tenant.is_none() }
     }
 
     /// Creates the caller for requests that the cluster makes itself.

@@ -60,7 +60,7 @@ pub struct Credential {
     pub until_ns: u64,
     /// Creation time in nanoseconds since the Unix epoch.
     pub since_ns: u64,
-    /// Id of the credential that created this credential.
+    /// Id of the credential that created this credential. The cluster copies it from the change's author.
     pub by: String,
     /// How the credential relates to other credentials. The cluster sets this field when it stores
     /// the credential.
@@ -79,8 +79,6 @@ pub struct Lineage {
     pub replaces: Option<String>,
     /// See [`crate::control::caller::HoldAuthority::minted_at`].
     pub minted_at: ControlRevision,
-    /// Whether the caller that created this credential had access to all tenants.
-    pub is_by_cluster: bool,
 }
 
 impl Credential {

@@ -1,39 +1,21 @@
-//! The rules for changing an existing limit: who may change it, and which changes keep its usage.
+//! The rules for changing an existing limit, and which changes keep its usage.
 
 use std::mem::discriminant;
 
-use super::caller::{Caller, forbidden};
-use super::{EVERY_TENANT, KeyPart, LimitFact, LimitKind, LimitOwner, LimitSpec};
+use super::{Author, EVERY_TENANT, KeyPart, LimitFact, LimitKind, LimitOwner, LimitSpec};
 use crate::error::{Code, Problem};
 use crate::ids::KeyedId;
 
 impl LimitOwner {
-    /// Returns the owner of the limits that `caller` sets.
-    pub fn of(caller: &Caller) -> Self {
-        if caller.authority().is_cluster_wide { Self::Cluster } else { Self::Tenant }
-    }
-
-    /// Checks that this party may set, replace or remove `limit`.
-    ///
-    /// # Errors
-    /// Returns `forbidden` if this is a tenant and the cluster owns the limit.
-    pub fn check_may_change(self, limit: &LimitSpec) -> Result<(), Problem> {
-        if self == Self::Tenant && limit.owner == Self::Cluster {
-            return Err(forbidden(format!(
-                "limit `{}` was set by a cluster administrator, and only a cluster administrator can change or remove \
-                 it; to restrict the tenant further, add a limit with another id",
-                limit.id
-            )));
-        }
-        Ok(())
+    /// Returns the owner of the limits that `author` sets.
+    pub fn of(author: &Author) -> Self {
+        if author.is_cluster_wide { Self::Cluster } else { Self::Tenant }
     }
 }
 
-/// Who requests that a limit is set, and what may happen to an existing limit with the same id.
+/// What may happen to an existing limit when a limit with the same id is set.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct LimitEdit {
-    /// The party that the caller belongs to.
-    pub by: LimitOwner,
     /// Whether the request must not replace a limit.
     pub create_only: bool,
     /// Whether the caller accepts that the usage of the replaced limit is discarded.
@@ -44,9 +26,8 @@ impl LimitEdit {
     /// Checks that `new` may be set. `old` is the current limit with the same id, if there is one.
     ///
     /// # Errors
-    /// Returns `limit-exists`, `forbidden` or `usage-would-reset`.
+    /// Returns `limit-exists` or `usage-would-reset`.
     pub fn check(&self, old: Option<&LimitSpec>, new: &LimitSpec) -> Result<(), Problem> {
-        self.by.check_may_change(new)?;
         let Some(old) = old else { return Ok(()) };
         if self.create_only {
             return Err(Problem::new(
@@ -54,7 +35,6 @@ impl LimitEdit {
                 format!("tenant {} already has a limit `{}`", old.tenant, old.id),
             ));
         }
-        self.by.check_may_change(old)?;
         match old.reset_cause(new) {
             Some(cause) if !self.reset_usage => Err(Problem::new(
                 Code::UsageWouldReset,
@@ -157,15 +137,5 @@ mod tests {
             assert_eq!(refusal(LimitEdit::default(), Some(&monthly()), &new), cause.map(|_| Code::UsageWouldReset));
             assert_eq!(refusal(LimitEdit { reset_usage: true, ..LimitEdit::default() }, Some(&monthly()), &new), None);
         }
-    }
-
-    #[test]
-    fn a_tenant_can_neither_replace_nor_restore_a_limit_of_the_cluster() {
-        let of_cluster = LimitSpec { owner: LimitOwner::Cluster, ..monthly() };
-        let by_tenant = LimitEdit { reset_usage: true, ..LimitEdit::default() };
-        assert_eq!(refusal(by_tenant, Some(&of_cluster), &monthly()), Some(Code::Forbidden));
-        assert_eq!(refusal(by_tenant, None, &of_cluster), Some(Code::Forbidden));
-        let by_cluster = LimitEdit { by: LimitOwner::Cluster, ..LimitEdit::default() };
-        assert_eq!(refusal(by_cluster, Some(&monthly()), &of_cluster), None);
     }
 }

@@ -214,6 +214,10 @@ fn every_operation_authorizes_every_role_and_tenant_as_listed_in_the_table() {
                 };
                 table += &format!("{}  {method} {path}\n", callers.each_ref().map(outcomes).join(" "));
             }
+            // The cluster_admin has taken the tenant's policy over. Hand it back for the next operations.
+            if method == "PUT" && path == "/v1/policy" {
+                api.send(ADMIN_TOKEN, "POST", &format!("/v1/policy/rollback?tenant={OWN}"), &json!({}));
+            }
         }
     }
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/authorization.txt");

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use nethical_audit::keys::{Keyring, wrap};
 use nethical_protocol::control::caller::Role;
-use nethical_protocol::control::{Grant, TenantSpec};
+use nethical_protocol::control::{Author, Grant, TenantSpec};
 
 use super::*;
 use crate::rules::compiled::Prepared;
@@ -124,7 +124,7 @@ fn view_with(issuers: &[IssuerSpec]) -> ControlView {
     let events = std::iter::once(tenant).chain(issuers.iter().cloned().map(EventV1::Issuer));
     let mut view = ControlView::default();
     for (event, revision) in events.zip(1..) {
-        let event = RevisedEventV1 { revision: ControlRevision(revision), by: String::new(), at_ns: 0, event };
+        let event = RevisedEventV1 { revision: ControlRevision(revision), by: Author::cluster(), at_ns: 0, event };
         view.fold(&event, &ring, &Prepared::default()).expect("every event is taken in");
     }
     view

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use nethical_ledger::quota::bucket::Meter;
 use nethical_ledger::quota::zone::change_zone;
 use nethical_protocol::action::{money, price};
-use nethical_protocol::control::{EVERY_TENANT, KeyPart, LimitEdit, LimitKind, LimitOwner, LimitSpec, Placement};
+use nethical_protocol::control::{
+    Author, EVERY_TENANT, KeyPart, LimitEdit, LimitKind, LimitOwner, LimitSpec, Placement,
+};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::{LIMIT_NAMES_MAX, LIMITS_PER_TENANT_MAX};
 
@@ -14,6 +16,7 @@ use crate::rules::{ControlState, EventV1, tools};
 
 pub(in crate::rules) fn put(
     state: &ControlState,
+    by: &Author,
     spec: &LimitSpec,
     edit: &LimitEdit,
 ) -> Result<Option<EventV1>, Problem> {
@@ -32,7 +35,8 @@ pub(in crate::rules) fn put(
     if spec.hard_cap && !money::is_money(&spec.unit) && !spec.unit.starts_with(price::TOKENS) {
         return Err(bad(format!("a hard cap requires a limit on money or tokens, not on {}", spec.unit)));
     }
-    let mut spec = spec.clone();
+    // Partitions and API responses get the owner with the limit.
+    let mut spec = LimitSpec { owner: LimitOwner::of(by), ..spec.clone() };
     spec.key.sort();
     spec.key.dedup();
     let old = state.limit_named(&spec.tenant, &spec.id);
@@ -142,17 +146,9 @@ fn check_kind(kind: &LimitKind) -> Result<(), String> {
     }
 }
 
-pub(in crate::rules) fn remove(
-    state: &ControlState,
-    tenant: &str,
-    id: &str,
-    by: LimitOwner,
-) -> Result<Option<EventV1>, Problem> {
-    match state.limit_number(tenant, id).zip(state.limit_named(tenant, id)) {
-        Some((number, spec)) => {
-            by.check_may_change(spec)?;
-            Ok(Some(EventV1::LimitRemoved { number, tenant: tenant.into(), id: id.into() }))
-        }
+pub(in crate::rules) fn remove(state: &ControlState, tenant: &str, id: &str) -> Result<Option<EventV1>, Problem> {
+    match state.limit_number(tenant, id) {
+        Some(number) => Ok(Some(EventV1::LimitRemoved { number, tenant: tenant.into(), id: id.into() })),
         None => Err(Problem::new(Code::NotFound, format!("tenant {tenant} has no limit {id}"))),
     }
 }

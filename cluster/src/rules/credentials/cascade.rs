@@ -38,7 +38,7 @@ pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result
         _ => return Ok(Vec::new()),
     };
     let credentials = state.credentials();
-    let by = entry.by.as_str();
+    let by = entry.by.credential.as_str();
     let is_issuer = matches!(entry.change, ControlCommandV1::RemoveIssuer { .. });
     let is_bearer = |id: &str| is_issuer && id.starts_with(cause.as_str());
     let mut roots = generations(credentials, &cause);

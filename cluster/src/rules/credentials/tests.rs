@@ -30,12 +30,21 @@ fn initial_state() -> ControlState {
     let mut state = ControlState::default();
     let spec = TenantSpec::named("bank");
     let change = ControlCommandV1::PutTenant { spec, wrapped_key: vec![] };
-    state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default());
+    state.apply(&ChangeV1 { now_ns: 1, by: Author::cluster(), change }, EventPosition::default());
     state
 }
 
+/// Returns the author with this id. Only the cluster itself and admin tokens are valid for all tenants.
+fn author(id: &str) -> Author {
+    Author { credential: id.to_owned(), is_cluster_wide: id.is_empty() || id.starts_with(ADMIN_TOKEN_ID) }
+}
+
 fn submit(state: &mut ControlState, now_s: u64, change: ControlCommandV1) -> ChangeResult {
-    state.apply(&ChangeV1 { now_ns: now_s * SECOND_NS, by: "x".into(), change }, EventPosition::default())
+    let by = match &change {
+        ControlCommandV1::PutCredential { credential, .. } => author(&credential.by),
+        _ => author("x"),
+    };
+    state.apply(&ChangeV1 { now_ns: now_s * SECOND_NS, by, change }, EventPosition::default())
 }
 
 fn put(state: &mut ControlState, credential: Credential) -> ChangeResult {
@@ -183,7 +192,7 @@ fn family(keys: &[(&str, &str)]) -> ControlState {
 }
 
 fn is_accepted(state: &mut ControlState, by: &str, change: ControlCommandV1) -> bool {
-    let changed = state.apply(&ChangeV1 { now_ns: SECOND_NS, by: by.into(), change }, EventPosition::default());
+    let changed = state.apply(&ChangeV1 { now_ns: SECOND_NS, by: author(by), change }, EventPosition::default());
     !matches!(changed, ChangeResult::Refused(_))
 }
 
@@ -264,10 +273,9 @@ fn no_rotation_escapes_a_revocation() {
 
 #[test]
 fn a_key_that_a_cluster_administrator_creates_with_a_token_is_not_made_by_the_tenant() {
-    let minted_at = |is_by_cluster: bool| {
-        let lineage = Lineage { is_by_cluster, ..Lineage::default() };
-        let asked = Credential { by: "corp:1f".into(), lineage, ..credential("a", Role::Operator, "bank") };
-        minted_at(&Credentials::default(), &asked, None, ControlRevision(6)).0
+    let minted_at = |is_cluster_wide: bool| {
+        let by = Author { credential: "corp:1f".into(), is_cluster_wide };
+        minted_at(&Credentials::default(), &by, None, ControlRevision(6)).0
     };
     assert_eq!([true, false].map(minted_at), [0, 6]);
 }
@@ -321,7 +329,7 @@ fn expired_keys_that_have_descendants_are_bounded() {
         let until_ns = u64::from(turn < CREDENTIALS_PER_TENANT_MAX);
         let lineage = Lineage { parent, ..Lineage::default() };
         let credential = Credential { until_ns, lineage, ..credential(&id, Role::TenantAdmin, "bank") };
-        state.push(EventV1::Credential { credential, replaces: None }, "");
+        state.push(EventV1::Credential { credential, replaces: None }, &Author::cluster());
         parent = id;
     }
     assert!(matches!(create(&mut state, &parent, "next", None), ChangeResult::Refused(_)));

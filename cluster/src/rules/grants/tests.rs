@@ -1,6 +1,6 @@
 //! Tests the life cycle of always-allow grants in the control state.
 
-use nethical_protocol::control::TenantSpec;
+use nethical_protocol::control::{Author, TenantSpec};
 use nethical_protocol::error::Code;
 use nethical_protocol::ids::{GroupId, LogId, NodeId};
 use nethical_protocol::ring::RingNode;
@@ -23,7 +23,8 @@ fn control() -> ControlState {
 }
 
 fn submit(state: &mut ControlState, now_s: u64, change: ControlCommandV1) -> Result<ControlRevision, Code> {
-    match state.apply(&ChangeV1 { now_ns: now_s * SECOND_NS, by: String::new(), change }, EventPosition::default()) {
+    match state.apply(&ChangeV1 { now_ns: now_s * SECOND_NS, by: Author::cluster(), change }, EventPosition::default())
+    {
         ChangeResult::Revision(revision) | ChangeResult::Unchanged(revision) => Ok(revision),
         ChangeResult::Refused(problem) => Err(problem.code),
     }

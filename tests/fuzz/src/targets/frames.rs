@@ -7,6 +7,7 @@ use nethical_cluster::{
     admission, agents, approvals, audit, auth, backup, control, erasure, holds, membership, notifications, quota,
     repair, route, runtime, split, stats, tenants,
 };
+use nethical_protocol::control::Author;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::FRAME_BYTES_MAX;
 use nethical_protocol::{frame, message};
@@ -176,6 +177,6 @@ fn peer_samples() -> Vec<Vec<u8>> {
     let actions = vec![tool_call("refund", r#"{"amount":5}"#.into())];
     let forward = route::messages::ForwardRequestV1 { group: 2, deadline_ms: 9, actions, trace: None };
     let change = control::messages::ChangeRulesV1::Command(fixtures::control_command());
-    let change = control::messages::ChangeRequestV1 { by: "a".into(), change };
+    let change = control::messages::ChangeRequestV1 { by: Author::cluster_wide("a"), change };
     vec![forward.to_bytes().to_vec(), change.to_bytes().to_vec()]
 }

@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use nethical_protocol::control::Author;
 use nethical_protocol::sha256::Sha256;
 
 use nethical_audit::body;
@@ -167,7 +168,7 @@ fn wal_samples() -> Vec<Vec<u8>> {
 }
 
 fn control_entry() -> Bytes {
-    ControlEntryV1::Change(ChangeV1 { now_ns: 1, by: "a".into(), change: fixtures::control_command() })
+    ControlEntryV1::Change(ChangeV1 { now_ns: 1, by: Author::cluster_wide("a"), change: fixtures::control_command() })
         .to_bytes(Default::default())
 }
 

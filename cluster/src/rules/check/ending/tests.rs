@@ -1,7 +1,7 @@
 //! Tests tenant deletion: when it is allowed and what it removes.
 
 use nethical_protocol::control::caller::Role;
-use nethical_protocol::control::{Credential, CredentialMatch, HoldScope, TenantSpec};
+use nethical_protocol::control::{Author, Credential, CredentialMatch, HoldScope, TenantSpec};
 use nethical_protocol::error::Code;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::settings::retention::LegalScope;
@@ -14,7 +14,7 @@ use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1, RevisedEventV1};
 const ID: KeyedId = KeyedId([7; 16]);
 
 fn submit(state: &mut ControlState, change: ControlCommandV1) -> ChangeResult {
-    state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default())
+    state.apply(&ChangeV1 { now_ns: 1, by: Author::cluster(), change }, EventPosition::default())
 }
 
 fn initial_state() -> ControlState {

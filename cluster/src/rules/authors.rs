@@ -1,0 +1,381 @@
+//! The author of each item in the control state, and the ownership that follows from it.
+//!
+//! An item's *author* is the credential that last set it. If that credential was valid for all tenants,
+//! the cluster owns the item, and a tenant's administrators can neither change nor remove it.
+//!
+//! Authors are derived from events in one exhaustive match ([`Authors::fold`]), so a new kind of event
+//! does not compile until it declares which items it sets and removes.
+
+use std::fmt;
+use std::sync::Arc;
+
+use nethical_policy::digest_of;
+use nethical_protocol::control::Author;
+use nethical_protocol::control::caller::forbidden;
+use nethical_protocol::error::Problem;
+use nethical_protocol::ids::{ControlRevision, NodeId};
+use nethical_protocol::topology::{Change, MemberState};
+
+use super::policies::BundleDigest;
+use super::table::{Index, Table};
+use super::tenant_policies::{BundleChangeV1, BundleEventV1};
+use super::{ControlCommandV1, ControlState, EventV1, RevisedEventV1, or_cluster};
+use crate::runtime::cbor::encoded_bytes;
+
+#[cfg(test)]
+mod tests;
+
+/// Identifies an item of the control state. An empty tenant stands for the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+pub enum Item {
+    /// The OIDC issuer with this name.
+    Issuer(String),
+    /// A member that joined after the cluster was created. Its author is the join token.
+    Node(NodeId),
+    /// The key that opens the backup.
+    RecoveryKey,
+    /// The credential with this id.
+    Credential(String),
+    /// A notification channel, by tenant and name.
+    Channel(String, String),
+    /// The always-allow grant that this revision created.
+    Grant(ControlRevision),
+    /// The choice of this tenant's active bundle.
+    Policy(String),
+    /// A limit, by tenant and id.
+    Limit(String, String),
+    /// The automatic quarantine rules of this tenant.
+    Quarantine(String),
+    /// The hold that this revision placed.
+    Hold(ControlRevision),
+    /// The block of this network.
+    Block(String),
+    /// The legal hold that this revision set.
+    LegalHold(ControlRevision),
+    /// The table of model prices.
+    Prices,
+    /// The settings of this tenant.
+    Tenant(String),
+    /// The settings of the home with this name.
+    Home(String),
+    /// A stored bundle, by tenant and digest.
+    Bundle(String, #[serde(with = "nethical_protocol::binary::byte_string")] BundleDigest),
+}
+
+impl Item {
+    /// Returns the tenant in the item's identity, or an empty string if there is none.
+    pub(super) fn tenant(&self) -> &str {
+        match self {
+            Self::Channel(tenant, _)
+            | Self::Policy(tenant)
+            | Self::Limit(tenant, _)
+            | Self::Quarantine(tenant)
+            | Self::Tenant(tenant)
+            | Self::Bundle(tenant, _) => tenant,
+            _ => "",
+        }
+    }
+}
+
+/// Names the item. The text is also used in the audit trail, so it must never change, and it never
+/// names an agent, session or person.
+impl fmt::Display for Item {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Issuer(name) => write!(f, "issuer {name}"),
+            Self::Node(node) => write!(f, "node {node}"),
+            Self::RecoveryKey => write!(f, "recovery key"),
+            Self::Credential(id) => write!(f, "credential {id}"),
+            Self::Channel(tenant, name) => write!(f, "channel {name} of {}", or_cluster(tenant)),
+            Self::Grant(id) => write!(f, "always-allow grant {id}"),
+            Self::Policy(tenant) => write!(f, "active policy of {}", or_cluster(tenant)),
+            Self::Limit(tenant, id) => write!(f, "limit {id} of {tenant}"),
+            Self::Quarantine(tenant) => write!(f, "quarantine rules of {}", or_cluster(tenant)),
+            Self::Hold(id) => write!(f, "hold {id}"),
+            Self::Block(network) => write!(f, "block of network {network}"),
+            Self::LegalHold(id) => write!(f, "legal hold {id}"),
+            Self::Prices => write!(f, "model prices"),
+            Self::Tenant(tenant) => write!(f, "settings of tenant {tenant}"),
+            Self::Home(name) => write!(f, "settings of home {name}"),
+            Self::Bundle(tenant, digest) => write!(f, "bundle {} of {}", hex::encode(&digest[..6]), or_cluster(tenant)),
+        }
+    }
+}
+
+/// Who last set an item, and when.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Authorship {
+    /// The item's author.
+    pub author: Author,
+    /// Revision that last set the item.
+    pub revision: ControlRevision,
+    /// Whether another credential set an earlier version of the item.
+    pub has_earlier_author: bool,
+}
+
+/// The authors of all items.
+#[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
+pub struct Authors {
+    items: Table<Arc<Item>, Arc<Authorship>>,
+    /// The items of each credential. It omits the items that the cluster set automatically.
+    by_credential: Index<Arc<Item>>,
+    /// Sum of [`counted_bytes`] over all items.
+    bytes: u64,
+}
+
+impl Authors {
+    /// Returns who last set an item.
+    pub fn get(&self, item: &Item) -> Option<&Authorship> {
+        self.items.get(item).map(|authorship| &**authorship)
+    }
+
+    /// Returns the author of an item. An item that existed when the cluster was created, such as its
+    /// first node, has [`Author::cluster`].
+    pub fn of(&self, item: &Item) -> Author {
+        self.get(item).map_or_else(Author::cluster, |authorship| authorship.author.clone())
+    }
+
+    /// Returns `true` if the item exists and the cluster owns it.
+    pub fn is_clusters(&self, item: &Item) -> bool {
+        self.get(item).is_some_and(|authorship| authorship.author.is_cluster_wide)
+    }
+
+    /// Returns the items whose author is `credential`.
+    pub fn items_of<'a>(&'a self, credential: &str) -> impl Iterator<Item = (&'a Item, &'a Authorship)> + use<'a> {
+        self.by_credential.iter_in(credential).filter_map(move |(item, _)| Some((&**item, self.get(item)?)))
+    }
+
+    /// Returns the size of the authors, as counted towards `RULES_BYTES_MAX`.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Records the author of the items that an event sets, and forgets those that it removes.
+    pub(super) fn fold(&mut self, revised: &RevisedEventV1) {
+        let revision = revised.revision;
+        let cluster_bundle = |digest: &BundleDigest| Item::Bundle(String::new(), *digest);
+        match &revised.event {
+            EventV1::Tenant { spec, .. } => self.set(Item::Tenant(spec.tenant.clone()), revised),
+            EventV1::TenantEnded(ended) => self.forget(&Item::Tenant(ended.tenant.clone())),
+            EventV1::Limit { spec, .. } => self.set(Item::Limit(spec.tenant.clone(), spec.id.clone()), revised),
+            EventV1::LimitRemoved { tenant, id, .. } => self.forget(&Item::Limit(tenant.clone(), id.clone())),
+            EventV1::Policy { digest, .. } => {
+                self.set(cluster_bundle(digest), revised);
+                self.set(Item::Policy(String::new()), revised);
+            }
+            EventV1::BundleStored { digest, .. } => self.set(cluster_bundle(digest), revised),
+            EventV1::PolicyActivated { .. } => self.set(Item::Policy(String::new()), revised),
+            EventV1::BundleRemoved { digest } => self.forget(&cluster_bundle(digest)),
+            EventV1::TenantPolicy(changed) => {
+                let tenant = changed.tenant.clone();
+                match &changed.what {
+                    BundleEventV1::Stored(digest, _) => self.set(Item::Bundle(tenant, *digest), revised),
+                    BundleEventV1::Removed(digest) => self.forget(&Item::Bundle(tenant, *digest)),
+                    BundleEventV1::Activated { active: Some(_), .. } => self.set(Item::Policy(tenant), revised),
+                    BundleEventV1::Activated { active: None, .. } => self.forget(&Item::Policy(tenant)),
+                }
+            }
+            EventV1::Hold { .. } => self.set(Item::Hold(revision), revised),
+            EventV1::HoldLifted { id, .. } => self.forget(&Item::Hold(*id)),
+            EventV1::Grant(_) => self.set(Item::Grant(revision), revised),
+            EventV1::GrantRemoved { id, .. } => self.forget(&Item::Grant(*id)),
+            EventV1::Quarantine(spec) if spec.rules.is_empty() => self.forget(&Item::Quarantine(spec.tenant.clone())),
+            EventV1::Quarantine(spec) => self.set(Item::Quarantine(spec.tenant.clone()), revised),
+            EventV1::LegalHold(_) => self.set(Item::LegalHold(revision), revised),
+            EventV1::LegalHoldLifted(lifted) => self.forget(&Item::LegalHold(lifted.id)),
+            EventV1::Topology(changed) => self.fold_topology(&changed.change, revised),
+            EventV1::Credential { credential, .. } => self.set(Item::Credential(credential.id.clone()), revised),
+            EventV1::Issuer(spec) => self.set(Item::Issuer(spec.name.clone()), revised),
+            EventV1::IssuerRemoved { name } => self.forget(&Item::Issuer(name.clone())),
+            EventV1::Blocked { network, .. } => self.set(Item::Block(network.clone()), revised),
+            EventV1::Unblocked(network) => self.forget(&Item::Block(network.clone())),
+            EventV1::Prices(_) => self.set(Item::Prices, revised),
+            EventV1::Channel(channel) => {
+                self.set(Item::Channel(channel.spec.tenant.clone(), channel.spec.name.clone()), revised);
+            }
+            EventV1::ChannelRemoved { tenant, name, .. } => self.forget(&Item::Channel(tenant.clone(), name.clone())),
+            EventV1::RecoveryKeyReplaced => self.set(Item::RecoveryKey, revised),
+            EventV1::Claimed(item) => self.set(item.clone(), revised),
+            // A revoked credential keeps its author until it is retired.
+            EventV1::CredentialRevoked { .. } => {}
+            // These events leave nothing that a caller has chosen and could own. A login session ends
+            // with its credential.
+            EventV1::OffenderReleased { .. }
+            | EventV1::HoldVoiced { .. }
+            | EventV1::SubjectErased(_)
+            | EventV1::ErasuresClosed(_)
+            | EventV1::TenantErased(_)
+            | EventV1::CredentialExpiry { .. }
+            | EventV1::Signing(_)
+            | EventV1::Keys(_)
+            | EventV1::SessionStarted(_)
+            | EventV1::SessionEnded { .. } => {}
+        }
+    }
+
+    fn fold_topology(&mut self, change: &Change, revised: &RevisedEventV1) {
+        match change {
+            Change::Admitted(member) => self.set(Item::Node(member.node), revised),
+            Change::Became { node, state: MemberState::Left } => self.forget(&Item::Node(*node)),
+            Change::HomeCreated(spec) | Change::HomeChanged { spec, .. } => {
+                self.set(Item::Home(spec.name.clone()), revised);
+            }
+            // A restored cluster has new nodes, which may reuse the ids.
+            Change::Restored(_) => {
+                let nodes = self.items.keys().filter(|item| matches!(***item, Item::Node(_)));
+                let nodes: Vec<Arc<Item>> = nodes.cloned().collect();
+                nodes.iter().for_each(|node| self.forget(node));
+            }
+            _ => {}
+        }
+    }
+
+    fn set(&mut self, item: Item, revised: &RevisedEventV1) {
+        let author = revised.by.clone();
+        let has_earlier_author =
+            self.get(&item).is_some_and(|old| old.has_earlier_author || old.author.credential != author.credential);
+        self.insert(Arc::new(item), Authorship { author, revision: revised.revision, has_earlier_author });
+    }
+
+    fn insert(&mut self, item: Arc<Item>, authorship: Authorship) {
+        self.forget(&item);
+        self.bytes += counted_bytes(&item, &authorship);
+        if !authorship.author.credential.is_empty() {
+            self.by_credential.insert_in(&authorship.author.credential, item.clone(), ());
+        }
+        self.items.insert(item, Arc::new(authorship));
+    }
+
+    /// Forgets the author of an item that no longer exists.
+    pub(super) fn forget(&mut self, item: &Item) {
+        if !self.items.contains_key(item) {
+            return;
+        }
+        let Some((item, authorship)) = self.items.remove_with_key(item) else { return };
+        self.bytes = self.bytes.saturating_sub(counted_bytes(&item, &authorship));
+        self.by_credential.remove_in(&authorship.author.credential, &item);
+    }
+
+    /// Forgets a revoked credential whose tombstone has expired. Its items pass to the credential that
+    /// created it, so that they can still be traced to each remaining ancestor. Their owners stay the same.
+    pub(super) fn retire(&mut self, id: &str) {
+        let own = Item::Credential(id.to_owned());
+        let creator = self.of(&own).credential;
+        self.forget(&own);
+
+        let items: Vec<Arc<Item>> = self.by_credential.iter_in(id).map(|(item, _)| item.clone()).collect();
+        for item in items {
+            let Some(old) = self.get(&item) else { continue };
+            let author = Author { credential: creator.clone(), is_cluster_wide: old.author.is_cluster_wide };
+            let inherited = Authorship { author, revision: old.revision, has_earlier_author: true };
+            self.insert(item, inherited);
+        }
+    }
+}
+
+/// Returns the encoded size of an item's entries in both tables.
+fn counted_bytes(item: &Item, authorship: &Authorship) -> u64 {
+    (2 * encoded_bytes(item) + encoded_bytes(authorship)) as u64
+}
+
+/// Returns the items that a command sets or removes, if both a tenant and the cluster can own them.
+fn targets(command: &ControlCommandV1) -> Vec<Item> {
+    use ControlCommandV1 as Command;
+    match command {
+        Command::PutLimit(spec, _) => vec![Item::Limit(spec.tenant.clone(), spec.id.clone())],
+        Command::RemoveLimit { tenant, id } => vec![Item::Limit(tenant.clone(), id.clone())],
+        Command::PutQuarantine(spec) => vec![Item::Quarantine(spec.tenant.clone())],
+        Command::PutChannel(channel) => vec![Item::Channel(channel.spec.tenant.clone(), channel.spec.name.clone())],
+        Command::RemoveChannel { tenant, name } => vec![Item::Channel(tenant.clone(), name.clone())],
+        Command::TenantPolicy(command) => {
+            let policy = Item::Policy(command.tenant.clone());
+            let bundle = |digest: BundleDigest| Item::Bundle(command.tenant.clone(), digest);
+            match &command.change {
+                BundleChangeV1::Put(text) => vec![bundle(digest_of(text)), policy],
+                BundleChangeV1::Store(text) => vec![bundle(digest_of(text))],
+                BundleChangeV1::Remove(digest) => vec![bundle(*digest)],
+                BundleChangeV1::Activate(_) | BundleChangeV1::Rollback | BundleChangeV1::Deactivate => vec![policy],
+            }
+        }
+        // A hold's owner is checked together with its approvers, who may belong to the tenant.
+        Command::PlaceHold(_) | Command::LiftHold(_) | Command::ReleaseOffender { .. } => Vec::new(),
+        // A tenant must be able to withdraw access to its own data and agents, whoever granted it.
+        Command::PutCredential { .. }
+        | Command::RevokeCredential { .. }
+        | Command::PutGrant { .. }
+        | Command::RevokeGrant { .. }
+        | Command::StartSession(_)
+        | Command::EndSession(_) => Vec::new(),
+        // A tenant's credentials cannot request these commands.
+        Command::PutTenant { .. }
+        | Command::EndTenant(_)
+        | Command::EraseTenant(_)
+        | Command::SettleAgentHomes(_)
+        | Command::PutPolicy { .. }
+        | Command::FirstPolicy { .. }
+        | Command::StoreBundle { .. }
+        | Command::ActivateBundle { .. }
+        | Command::RollbackPolicy
+        | Command::RemoveBundle { .. }
+        | Command::Erase(_)
+        | Command::CloseErasures(_)
+        | Command::SetLegalHold(_)
+        | Command::LiftLegalHold { .. }
+        | Command::Signing(_)
+        | Command::Topology(_)
+        | Command::AddAdminToken(_)
+        | Command::PutIssuer(_)
+        | Command::RemoveIssuer { .. }
+        | Command::Block { .. }
+        | Command::Unblock(_)
+        | Command::ChangePrices(_)
+        | Command::PutKeys(_)
+        | Command::ReplaceRecoveryKey(_) => Vec::new(),
+    }
+}
+
+/// Checks that `by` may change the items that a command sets or removes.
+///
+/// # Errors
+/// Returns `forbidden` if `by` belongs to a tenant and the cluster owns one of the items.
+pub(super) fn check_owner(state: &ControlState, by: &Author, command: &ControlCommandV1) -> Result<(), Problem> {
+    if by.is_cluster_wide {
+        return Ok(());
+    }
+    let Some(item) = targets(command).into_iter().find(|item| is_protected(state, command, item)) else {
+        return Ok(());
+    };
+    let advice = match item {
+        Item::Limit(..) => "; to restrict the tenant further, add a limit with another id",
+        Item::Policy(_) => "; to take it over, upload a bundle and ask a cluster administrator to activate it",
+        _ => "",
+    };
+    Err(forbidden(format!("a cluster administrator set the {item}, so a tenant cannot change or remove it{advice}")))
+}
+
+fn is_protected(state: &ControlState, command: &ControlCommandV1, item: &Item) -> bool {
+    let authors = state.authors();
+    if !authors.is_clusters(item) {
+        return false;
+    }
+    let ControlCommandV1::TenantPolicy(command) = command else { return true };
+    match item {
+        // A cluster administrator who activates the tenant's own bundle does not take the policy over.
+        Item::Policy(tenant) => {
+            let active = state.tenant_bundles(command.id).and_then(|bundles| bundles.active());
+            active.is_some_and(|(digest, _)| authors.is_clusters(&Item::Bundle(tenant.clone(), digest)))
+        }
+        // Uploading a stored bundle again does not change it.
+        _ => matches!(command.change, BundleChangeV1::Remove(_)),
+    }
+}
+
+/// Returns the events by which the cluster takes over the items that an applied command left unchanged.
+/// Otherwise, a tenant could keep control of an item by setting the same value first.
+pub(super) fn claims(state: &ControlState, by: &Author, command: &ControlCommandV1) -> Vec<EventV1> {
+    if !by.is_cluster_wide || by.credential.is_empty() {
+        return Vec::new();
+    }
+    let is_tenants = |item: &Item| state.authors().get(item).is_some_and(|old| !old.author.is_cluster_wide);
+    targets(command).into_iter().filter(is_tenants).map(EventV1::Claimed).collect()
+}
