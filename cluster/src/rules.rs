@@ -849,6 +849,14 @@ impl ControlState {
     /// Applies a change at the given position in the control group's log. The result is
     /// deterministic, so it is the same on every replica.
     pub fn apply(&mut self, entry: &ChangeV1, position: EventPosition) -> ChangeResult {
+        match credentials::check_author(self, entry) {
+            Ok(()) => self.apply_carried(entry, position),
+            Err(problem) => ChangeResult::Refused(problem),
+        }
+    }
+
+    /// Like [`Self::apply`], but accepts a revoked author. A restore uses this to repeat earlier changes.
+    pub(crate) fn apply_carried(&mut self, entry: &ChangeV1, position: EventPosition) -> ChangeResult {
         self.now_ns = self.now_ns.max(entry.now_ns);
         let before = self.revision();
         if let Err(problem) = self.execute(entry, position) {

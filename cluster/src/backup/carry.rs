@@ -40,7 +40,7 @@ pub(super) fn apply(state: &mut ControlState, commands: Vec<Carried>, now_ns: u6
     let mut refusals = Vec::new();
     for (by, change) in commands {
         // Only changes to the signing keys use the position.
-        let result = state.apply(&ChangeV1 { now_ns, by, change }, EventPosition::default());
+        let result = state.apply_carried(&ChangeV1 { now_ns, by, change }, EventPosition::default());
         if let ChangeResult::Refused(problem) = result
             && !matches!(problem.code, Code::UnknownTenant | Code::NotFound)
         {

@@ -18,7 +18,7 @@ use nethical_protocol::limits::{CREDENTIAL_AGENTS_MAX, CREDENTIALS_PER_TENANT_MA
 use nethical_protocol::topology::home::check_place_name;
 
 use super::table::{Index, Table, Tombstones};
-use super::{ControlState, EventV1, RevisedEventV1, check_name, invalid};
+use super::{ChangeV1, ControlCommandV1, ControlState, EventV1, RevisedEventV1, check_name, invalid};
 use crate::runtime::cbor::encoded_bytes;
 
 pub mod cascade;
@@ -297,7 +297,6 @@ pub(super) fn put(
     if held.was_revoked(&asked.id) {
         return Err(invalid(format!("credential {} was created and has since been revoked", asked.id)));
     }
-    check_creator(state, &by.credential)?;
     if asked.role == Role::Join && ttl_s == 0 {
         return Err(invalid("a join token must expire; set its lifetime"));
     }
@@ -359,9 +358,20 @@ fn minted_at(held: &Credentials, by: &Author, old: Option<&str>, revision: Contr
     if by.is_cluster_wide || is_own { inherited } else { revision }
 }
 
-/// Fails if the creating credential was revoked after the request was authenticated. The new
-/// credential would otherwise escape the cascading revocation.
-fn check_creator(state: &ControlState, by: &str) -> Result<(), Problem> {
+/// Fails if a change's author was revoked after the request was authenticated. A new credential would
+/// otherwise escape the cascading revocation, and any other change would go unnoticed.
+pub(super) fn check_author(state: &ControlState, entry: &ChangeV1) -> Result<(), Problem> {
+    let is_exempt = match &entry.change {
+        ControlCommandV1::EndSession(_) => true,
+        // A caller that has revoked itself repeats the change until it is acknowledged.
+        ControlCommandV1::RevokeCredential { id, .. } => state.credentials().get(id).is_none(),
+        ControlCommandV1::RemoveIssuer { name, .. } => state.issuers().get(name).is_none(),
+        _ => false,
+    };
+    if is_exempt { Ok(()) } else { check_not_revoked(state, &entry.by.credential) }
+}
+
+fn check_not_revoked(state: &ControlState, by: &str) -> Result<(), Problem> {
     let is_revoked = match by.split_once(':') {
         Some((issuer, _)) => state.issuers().get(issuer).is_none(),
         None => state.credentials().was_revoked(by),

@@ -3,7 +3,7 @@
 use nethical_protocol::control::{IssuerSpec, TenantSpec};
 use nethical_protocol::ids::ControlRevision;
 
-use super::super::{ChangeResult, ChangeV1, ControlCommandV1};
+use super::super::ChangeResult;
 use super::*;
 use crate::rules::signing_keys::EventPosition;
 
@@ -217,6 +217,16 @@ fn a_revocation_cascades_to_all_descendants_and_lists_them_even_when_repeated() 
         assert_eq!(revoked_with(&state, "a"), ["b", "c"]);
     }
     assert!(matches!(create(&mut state, "c", "late", None), ChangeResult::Refused(_)), "it was under way meanwhile");
+}
+
+#[test]
+fn a_request_that_was_in_flight_during_its_authors_revocation_changes_nothing() {
+    let mut state = family(&[("admin-token", "a")]);
+    for _ in 0..2 {
+        assert!(is_accepted(&mut state, "a", revocation("a", false)));
+    }
+    let block = || ControlCommandV1::Block { network: "192.0.2.1".into(), reason: String::new() };
+    assert!(!is_accepted(&mut state, "a", block()) && is_accepted(&mut state, "admin-token", block()));
 }
 
 #[test]
