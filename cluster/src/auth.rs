@@ -87,10 +87,9 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
             credentials::rotate(auth, &caller, id, body).await
         })
         .on(async |auth, caller, RevokeKey { id, query: RevokeSpec { keep_children } }| {
-            // If the client is repeating a revocation, the credential no longer exists, so its
-            // tenant and role cannot be checked. Only a caller that is not restricted to a tenant
-            // may continue in that case.
-            match role_of(&auth, &caller, &id) {
+            // This node may not know a new credential yet. The control group then looks it up, which
+            // is safe only for a caller that is not restricted to a tenant.
+            match last_role_of(&auth, &caller, &id) {
                 Ok(role) => check_role(&caller, role)?,
                 Err(problem) if caller.tenant.is_some() => return Err(problem),
                 Err(_) => {}
@@ -141,11 +140,24 @@ fn register_blocklist(auth: &Arc<Auth>, handlers: &mut Handlers) {
         });
 }
 
-/// Returns the role of the credential `id`. A credential of another tenant is reported as not
+/// Returns the role of the valid credential `id`. A credential of another tenant is reported as not
 /// found.
 fn role_of(auth: &Auth, caller: &Caller, id: &str) -> Result<Role, Problem> {
-    let key = credentials::list(auth, caller.tenant.as_deref()).credentials.into_iter().find(|key| key.id == id);
-    key.map(|key| key.role).ok_or_else(|| Problem::new(Code::NotFound, format!("there is no credential {id:?}")))
+    let view = auth.rules.view();
+    let held = view.credentials().get(id).filter(|held| held.is_valid(auth.env.clock.wall_ns()));
+    held.filter(|held| caller.sees(&held.tenant)).map(|held| held.role).ok_or_else(|| no_credential(id))
+}
+
+/// Like [`role_of`], but also finds a credential that has expired, was rotated or was recently revoked.
+fn last_role_of(auth: &Auth, caller: &Caller, id: &str) -> Result<Role, Problem> {
+    let view = auth.rules.view();
+    let held = view.credentials().get(id).map(|held| (held.role, &held.tenant));
+    let known = held.or_else(|| view.credentials().revoked(id).map(|revoked| (revoked.role, &revoked.tenant)));
+    known.filter(|(_, tenant)| caller.sees(tenant)).map(|(role, _)| role).ok_or_else(|| no_credential(id))
+}
+
+fn no_credential(id: &str) -> Problem {
+    Problem::new(Code::NotFound, format!("there is no credential {id:?}; see `nethical key list`"))
 }
 
 /// Fails if a credential with `role` would have permissions that the caller does not have.
@@ -162,8 +174,7 @@ fn check_role(caller: &Caller, role: Role) -> Result<(), Problem> {
 }
 
 /// Retries a change that revokes access until all partitions enforce it. The server retries because
-/// a tenant administrator cannot: a repeated request would fail, since the credential no longer
-/// exists.
+/// a caller that has revoked its own credential cannot.
 async fn enforce(auth: &Arc<Auth>, caller: &Arc<Caller>, change: ControlCommandV1) -> Result<ControlAck, Problem> {
     until_acknowledged(|| commit(auth.control.clone(), caller.clone(), change.clone())).await
 }

@@ -233,7 +233,7 @@ impl Config {
 
         let horizon = self.log.horizon();
         self.removed_limits.expire(horizon);
-        for (id, ()) in self.credentials.revoked.expire(horizon) {
+        for id in self.credentials.forget_revoked(horizon) {
             self.authors.retire(&id);
         }
         self.issuers.removed.expire(horizon);

@@ -59,11 +59,20 @@ pub struct Credentials {
     /// so that a node's configuration cannot bring a revoked token back.
     #[serde(default)]
     admin_tokens: Table<String, CredentialMatch>,
-    pub(super) revoked: Tombstones<String, ()>,
+    revoked: Tombstones<String, RevokedCredential>,
     /// The results of recent cascading revocations, oldest first. Only responses use them, so
     /// snapshots omit them.
     #[serde(skip)]
     cascades: Arc<VecDeque<Cascade>>,
+}
+
+/// What the control state keeps of a recently revoked credential.
+#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
+pub struct RevokedCredential {
+    /// The credential's role.
+    pub role: Role,
+    /// The tenant that the credential was limited to, or empty for all tenants.
+    pub tenant: String,
 }
 
 /// The cause of a cascading revocation (the revoked credential or removed issuer), and the
@@ -84,8 +93,10 @@ impl Credentials {
                 self.insert(credential);
             }
             EventV1::CredentialRevoked { id, cause } => {
+                let Some(held) = self.get(id) else { return };
+                let revoked = RevokedCredential { role: held.role, tenant: held.tenant.clone() };
+                self.revoked.insert(event.revision, id.clone(), revoked);
                 self.remove(id, cause.as_deref());
-                self.revoked.insert(event.revision, id.clone(), ());
             }
             // An issuer name can be reused. If this name was removed before, discard the list of
             // credentials that were revoked then. It must not be mixed with the list for this
@@ -235,8 +246,18 @@ impl Credentials {
         self.replaced.keys().filter_map(|id| self.get(id))
     }
 
+    /// Returns a credential that was revoked after the compaction horizon.
+    pub fn revoked(&self, id: &str) -> Option<&RevokedCredential> {
+        self.revoked.get(&id.to_owned())
+    }
+
     fn was_revoked(&self, id: &str) -> bool {
-        self.revoked.get(&id.to_owned()).is_some()
+        self.revoked(id).is_some()
+    }
+
+    /// Forgets the credentials that were revoked up to revision `horizon`, and returns their ids.
+    pub(super) fn forget_revoked(&mut self, horizon: ControlRevision) -> Vec<String> {
+        self.revoked.expire(horizon).into_iter().map(|(id, _)| id).collect()
     }
 }
 

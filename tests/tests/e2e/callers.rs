@@ -54,6 +54,20 @@ fn a_tenant_cannot_lift_a_cluster_admins_hold_and_revocation_cascades_to_child_k
 }
 
 #[test]
+fn a_tenant_revokes_a_key_that_has_rotated_itself() {
+    let cluster = &shared::cluster();
+    succeed(cluster, None, "tenant put robbed");
+    let owner = succeed(cluster, None, "key create ann --role tenant-admin --tenant robbed");
+    let stolen = succeed(cluster, None, "key create ci --role tenant-admin --tenant robbed");
+    let id = stolen["credential"]["id"].as_str().expect("an id");
+    let successor = succeed(cluster, Some(&stolen), &format!("key rotate {id}"));
+
+    succeed(cluster, Some(&owner), &format!("key revoke {id}"));
+    assert_ne!(run(cluster, Some(&successor), "key list").0, 0);
+    assert_eq!(succeed(cluster, Some(&owner), &format!("key revoke {id}"))["unchanged"], true);
+}
+
+#[test]
 fn a_blocked_address_is_refused_by_every_node_until_it_is_unblocked_even_after_a_crash() {
     let mut cluster = Cluster::start_three_nodes_in_zones(1).expect("a cluster");
     let key = succeed(&cluster, None, "key create ann --role cluster-admin");

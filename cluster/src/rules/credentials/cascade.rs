@@ -4,10 +4,11 @@
 //!
 //! - The new API key from a rotation is a child of the caller that rotated it, because that caller
 //!   has seen the secret.
-//! - Revoking an API key also revokes the keys that it replaced, together with their subtrees.
-//! - `keep_children` keeps the subtree, like Vault's `revoke-orphan`. Only a caller outside the
-//!   subtree may use this option. Otherwise, an attacker could create credentials with a stolen key
-//!   and then detach them from that key.
+//! - Revoking an API key also revokes the keys that it replaced and the keys that replaced it (its
+//!   *successors*), together with their subtrees.
+//! - `keep_children` keeps the subtree and the successors, like Vault's `revoke-orphan`. Only a caller
+//!   outside the subtree may use this option. Otherwise, an attacker could create credentials with a
+//!   stolen key and then detach them from that key.
 
 use std::collections::BTreeSet;
 
@@ -16,6 +17,7 @@ use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::error::Problem;
 
 use super::Credentials;
+use crate::rules::table::Index;
 use crate::rules::{ChangeV1, ControlCommandV1, ControlState, EventV1, invalid};
 
 /// Returns the prefix of the credential ids of all callers that authenticate with this issuer's
@@ -45,20 +47,21 @@ pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result
     if is_issuer {
         roots.extend(credentials.children.keys().map(String::as_str).filter(|parent| is_bearer(parent)));
     }
-    let subtree = with_descendants(credentials, &roots);
+    let subtree = reachable(&roots, &[&credentials.children]);
     if keep_children && (subtree.contains(by) || is_bearer(by)) {
         let detail = "you cannot use --keep-children here, because the revocation covers your own credential; use an \
             unrelated credential or the admin token";
         return Err(forbidden(detail));
     }
+    let taken =
+        if keep_children { roots } else { reachable(&roots, &[&credentials.children, &credentials.successors]) };
     let is_successor = credentials.get(by).is_some_and(|own| own.lineage.replaces.as_ref() == Some(&cause));
-    if is_successor && subtree.contains(by) {
+    if is_successor && taken.contains(by) {
         return Err(invalid(format!(
             "this would revoke your own key too, because your key replaced {cause}; {cause} will expire anyway when \
              the rotation's overlap ends"
         )));
     }
-    let taken = if keep_children { roots } else { subtree };
     // A restore repeats revocations on its own behalf, and must not be refused.
     if !by.is_empty() {
         check_admin_key_remains(credentials, &taken)?;
@@ -90,13 +93,15 @@ fn generations<'a>(credentials: &'a Credentials, id: &str) -> BTreeSet<&'a str> 
     ids
 }
 
-/// Returns `roots` together with the ids of all their descendants.
-fn with_descendants<'a>(credentials: &'a Credentials, roots: &BTreeSet<&'a str>) -> BTreeSet<&'a str> {
+/// Returns `roots` together with all ids that the `edges` lead to from there.
+fn reachable<'a>(roots: &BTreeSet<&'a str>, edges: &[&'a Index<String>]) -> BTreeSet<&'a str> {
     let mut ids = BTreeSet::new();
     let mut pending: Vec<&'a str> = roots.iter().copied().collect();
     while let Some(id) = pending.pop() {
         if ids.insert(id) {
-            pending.extend(credentials.children.iter_in(id).map(|(child, _)| child.as_str()));
+            for index in edges.iter().copied() {
+                pending.extend(index.iter_in(id).map(|(next, _)| next.as_str()));
+            }
         }
     }
     ids

@@ -267,13 +267,17 @@ fn no_rotation_escapes_a_revocation() {
         ("a", "a", vec!["z"]),
         ("a", "a2", vec!["z"]),
         ("z", "a2", vec!["z"]),
-        ("z", "a", vec!["a2", "z"]),
+        ("z", "a", vec!["z"]),
         ("z", "z", vec!["a", "b"]),
     ] {
         let mut state = rotated(by);
         assert!(is_accepted(&mut state, "admin-token", revocation(revoked, false)));
         assert_eq!(ids(&state), left, "{by} rotated, and {revoked} was revoked");
     }
+    let mut state = rotated("z");
+    assert!(is_accepted(&mut state, "a2", revocation("a", true)));
+    assert_eq!(ids(&state), ["a2", "b", "z"], "this only ends the overlap");
+
     let mut state = rotated("a");
     assert!(!is_accepted(&mut state, "a2", revocation("a", false)), "its holder would lock itself out");
     create(&mut state, "a", "a3", Some("a"));
