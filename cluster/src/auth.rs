@@ -29,6 +29,7 @@ use crate::runtime::rpc::rpcs;
 pub mod admin_keys;
 pub mod credentials;
 pub mod issuer_keys;
+mod revocation;
 mod secrets;
 pub mod sessions;
 pub mod tickets;
@@ -86,7 +87,7 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
             check_role(&caller, role_of(&auth, &caller, &id)?)?;
             credentials::rotate(auth, &caller, id, body).await
         })
-        .on(async |auth, caller, RevokeKey { id, query: RevokeSpec { keep_children } }| {
+        .on(async |auth, caller, RevokeKey { id, query }| {
             // This node may not know a new credential yet. The control group then looks it up, which
             // is safe only for a caller that is not restricted to a tenant.
             match last_role_of(&auth, &caller, &id) {
@@ -94,9 +95,13 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
                 Err(problem) if caller.tenant.is_some() => return Err(problem),
                 Err(_) => {}
             }
-            let ack =
-                enforce(&auth, &caller, ControlCommandV1::RevokeCredential { id: id.clone(), keep_children }).await?;
-            Ok(credentials::revocation(&auth, &id, ack).await)
+            let ack = enforce(
+                &auth,
+                &caller,
+                ControlCommandV1::RevokeCredential { id: id.clone(), keep_children: query.keep_children },
+            )
+            .await?;
+            Box::pin(revocation::complete(&auth, &caller, &id, query, ack)).await
         })
         .on(async |_, caller, GetCaller {}| Ok(WhoAmI::from(&*caller)))
         .on(async |auth, _, ListLogins {}| Ok(issuers::offers(&auth)))
@@ -113,10 +118,12 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
             check_issuer(&auth, &caller, &spec)?;
             enforce(&auth, &caller, ControlCommandV1::PutIssuer(spec)).await
         })
-        .on(async |auth, caller, RemoveIssuer { name, query: RevokeSpec { keep_children } }| {
+        .on(async |auth, caller, RemoveIssuer { name, query }| {
             let cause = issuer_prefix(&name);
-            let ack = enforce(&auth, &caller, ControlCommandV1::RemoveIssuer { name, keep_children }).await?;
-            Ok(credentials::revocation(&auth, &cause, ack).await)
+            let ack =
+                enforce(&auth, &caller, ControlCommandV1::RemoveIssuer { name, keep_children: query.keep_children })
+                    .await?;
+            Box::pin(revocation::complete(&auth, &caller, &cause, query, ack)).await
         });
     register_blocklist(auth, handlers);
 }

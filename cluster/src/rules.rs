@@ -15,6 +15,7 @@
 //! properties, such as how an event is described in the audit trail. The submodules contain the
 //! validation and the state of each kind of configuration.
 
+use std::collections::BTreeMap;
 use std::ops::Deref;
 
 use nethical_audit::keys::shared::KeyRecord;
@@ -36,6 +37,7 @@ use crate::rules::signing_keys::{EventPosition, SigningCommandV1, SigningEventV1
 use crate::rules::tenant_policies::{BundleEventV1, TenantPolicyCommandV1, TenantPolicyEventV1};
 use crate::rules::topology::TopologyChangeV1;
 
+pub mod authored;
 pub mod authors;
 pub mod blocklist;
 pub mod cache;
@@ -194,6 +196,9 @@ pub enum ControlCommandV1 {
         /// Whether to keep the credentials that were created with this credential.
         keep_children: bool,
     },
+    /// Removes items that a revoked credential has set, given with the revisions that set them. An item
+    /// is skipped if it has changed since, or cannot be removed automatically.
+    RemoveItems(BTreeMap<Item, ControlRevision>),
     /// Registers an OIDC issuer or updates its configuration.
     PutIssuer(IssuerSpec),
     /// Removes an OIDC issuer.
@@ -281,6 +286,7 @@ impl ControlCommandV1 {
             }
             Self::AddAdminToken(mark) => Ok(credentials::add_admin_token(state, mark)),
             Self::RevokeCredential { id, .. } => credentials::revoke(state, id),
+            Self::RemoveItems(items) => Ok(authored::removals(state, by, items).into_iter().next()),
             Self::StartSession(session) => Ok(sessions::start(state, session)),
             Self::EndSession(id) => Ok(sessions::end(state, id)),
             Self::PutKeys(record) | Self::ReplaceRecoveryKey(record) => key_records::put(state, record),
@@ -324,6 +330,7 @@ impl ControlCommandV1 {
                 | Self::PutKeys(_)
                 | Self::ReplaceRecoveryKey(_)
                 | Self::RevokeCredential { .. }
+                | Self::RemoveItems(_)
                 | Self::PutIssuer(_)
                 | Self::RemoveIssuer { .. }
                 | Self::EraseTenant(_)
@@ -346,7 +353,7 @@ impl ControlCommandV1 {
             Self::PutCredential { .. } | Self::RevokeCredential { .. } if !is_planted => AckScope::Nodes,
             Self::PutIssuer(_) | Self::RemoveIssuer { .. } | Self::Block { .. } | Self::Unblock(_) => AckScope::Nodes,
             Self::AddAdminToken(_) | Self::StartSession(_) | Self::EndSession(_) => AckScope::Nodes,
-            Self::EndTenant(_) => AckScope::Everybody,
+            Self::EndTenant(_) | Self::RemoveItems(_) => AckScope::Everybody,
             _ => AckScope::Partitions,
         }
     }
@@ -901,6 +908,9 @@ impl ControlState {
                 tenant_policies::events(self, command).unwrap_or_default().into_iter().skip(1).collect()
             }
             (_, ControlCommandV1::ReplaceRecoveryKey(_)) => vec![EventV1::RecoveryKeyReplaced],
+            (_, ControlCommandV1::RemoveItems(items)) => {
+                authored::removals(self, &entry.by, items).into_iter().skip(1).collect()
+            }
             _ => cascade,
         };
         self.push(event, &entry.by);

@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use nethical_protocol::api::{KeyList, KeySpec, KeyView, NewKey, Revocation, RotateKeySpec};
+use nethical_protocol::api::{KeyList, KeySpec, KeyView, NewKey, RotateKeySpec};
 use nethical_protocol::control::caller::{Caller, Permission, Role, forbidden};
 use nethical_protocol::control::{
-    ADMIN_TOKEN_PREFIX, AgentHome, ControlAck, Credential, CredentialMatch, JOIN_TOKEN_PREFIX, KEY_PREFIX, Lineage,
-    Proof, TenantSpec,
+    ADMIN_TOKEN_PREFIX, AgentHome, Credential, CredentialMatch, JOIN_TOKEN_PREFIX, KEY_PREFIX, Lineage, Proof,
+    TenantSpec,
 };
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::GROUPS_MAX;
@@ -173,18 +173,6 @@ pub async fn rotate(auth: Arc<Auth>, caller: &Caller, old: String, spec: RotateK
     let made = put(&auth, caller, credential, Some(key), ttl_s, Some((old, spec.overlap_s))).await?;
     let backed_up = backed_up(&auth.control.replicas, AwaitBackupRequestV1::of_revision(made.ack.revision)).await;
     Ok(NewKey { backed_up, ..made })
-}
-
-/// Builds the response to a revocation that this node has applied, listing the credentials that
-/// were revoked along with it. `cause` has the same meaning as in
-/// [`crate::rules::EventV1::CredentialRevoked`].
-pub async fn revocation(auth: &Auth, cause: &str, ack: ControlAck) -> Revocation {
-    let backed_up = backed_up(&auth.control.replicas, AwaitBackupRequestV1::of_revision(ack.revision)).await;
-    let view = auth.rules.view();
-    let now_ns = auth.env.clock.wall_ns();
-    let taken = view.credentials().revoked_with(cause).iter().filter(|held| held.is_valid(now_ns));
-    let revoked = taken.cloned().map(KeyView::from).collect();
-    Revocation { ack, revoked, backed_up }
 }
 
 async fn put(

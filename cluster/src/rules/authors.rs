@@ -113,12 +113,32 @@ pub struct Authorship {
     pub has_earlier_author: bool,
 }
 
+/// A range of revisions, including both ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
+pub(super) struct Period {
+    pub first: ControlRevision,
+    pub last: ControlRevision,
+}
+
+impl Period {
+    /// All revisions.
+    pub(super) const ALWAYS: Self = Self { first: ControlRevision(0), last: ControlRevision(u64::MAX) };
+
+    pub(super) fn contains(self, revision: ControlRevision) -> bool {
+        (self.first..=self.last).contains(&revision)
+    }
+}
+
 /// The authors of all items.
 #[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub struct Authors {
     items: Table<Arc<Item>, Arc<Authorship>>,
     /// The items of each credential. It omits the items that the cluster set automatically.
     by_credential: Index<Arc<Item>>,
+    /// For each credential and issuer name, the period in which the issuer had that credential's
+    /// configuration. During that time, the credential's holder may have been able to issue tokens. It is
+    /// kept after the issuer is removed, because what those tokens created may remain.
+    issuer_periods: Table<String, Table<String, Period>>,
     /// Sum of [`counted_bytes`] over all items.
     bytes: u64,
 }
@@ -143,6 +163,16 @@ impl Authors {
     /// Returns the items whose author is `credential`.
     pub fn items_of<'a>(&'a self, credential: &str) -> impl Iterator<Item = (&'a Item, &'a Authorship)> + use<'a> {
         self.by_credential.iter_in(credential).filter_map(move |(item, _)| Some((&**item, self.get(item)?)))
+    }
+
+    /// Returns the issuers that `credential` has configured, and when each one had that configuration.
+    pub(super) fn issuers_of(&self, credential: &str) -> Vec<(String, Period)> {
+        self.issuer_periods.iter_in(credential).map(|(name, period)| (name.clone(), *period)).collect()
+    }
+
+    /// Returns the ids that start with `prefix` and have set an item. An id may be repeated.
+    pub(super) fn credentials_with_prefix(&self, prefix: &str) -> Vec<&str> {
+        [self.by_credential.keys_with_prefix(prefix), self.issuer_periods.keys_with_prefix(prefix)].concat()
     }
 
     /// Returns the size of the authors, as counted towards `RULES_BYTES_MAX`.
@@ -185,8 +215,15 @@ impl Authors {
             EventV1::LegalHoldLifted(lifted) => self.forget(&Item::LegalHold(lifted.id)),
             EventV1::Topology(changed) => self.fold_topology(&changed.change, revised),
             EventV1::Credential { credential, .. } => self.set(Item::Credential(credential.id.clone()), revised),
-            EventV1::Issuer(spec) => self.set(Item::Issuer(spec.name.clone()), revised),
-            EventV1::IssuerRemoved { name } => self.forget(&Item::Issuer(name.clone())),
+            EventV1::Issuer(spec) => {
+                self.end_period(&spec.name, revision);
+                self.extend_period(&revised.by.credential, &spec.name, Period { first: revision, ..Period::ALWAYS });
+                self.set(Item::Issuer(spec.name.clone()), revised);
+            }
+            EventV1::IssuerRemoved { name } => {
+                self.end_period(name, revision);
+                self.forget(&Item::Issuer(name.clone()));
+            }
             EventV1::Blocked { network, .. } => self.set(Item::Block(network.clone()), revised),
             EventV1::Unblocked(network) => self.forget(&Item::Block(network.clone())),
             EventV1::Prices(_) => self.set(Item::Prices, revised),
@@ -230,6 +267,22 @@ impl Authors {
         }
     }
 
+    /// Ends the period of an issuer's current author.
+    fn end_period(&mut self, issuer: &str, revision: ControlRevision) {
+        let credential = self.of(&Item::Issuer(issuer.to_owned())).credential;
+        if let Some(period) = self.issuer_periods.get_mut(credential.as_str()).and_then(|own| own.get_mut(issuer)) {
+            period.last = revision;
+        }
+    }
+
+    fn extend_period(&mut self, credential: &str, issuer: &str, added: Period) {
+        let old = self.issuer_periods.get(credential).and_then(|own| own.get(issuer)).copied().unwrap_or(added);
+        let period = Period { first: old.first.min(added.first), last: old.last.max(added.last) };
+        if !credential.is_empty() {
+            self.issuer_periods.insert_in(credential, issuer.to_owned(), period);
+        }
+    }
+
     fn set(&mut self, item: Item, revised: &RevisedEventV1) {
         let author = revised.by.clone();
         let has_earlier_author =
@@ -270,6 +323,11 @@ impl Authors {
             let inherited = Authorship { author, revision: old.revision, has_earlier_author: true };
             self.insert(item, inherited);
         }
+
+        for (issuer, period) in self.issuers_of(id) {
+            self.issuer_periods.remove_in(id, &issuer);
+            self.extend_period(&creator, &issuer, period);
+        }
     }
 }
 
@@ -299,6 +357,8 @@ fn targets(command: &ControlCommandV1) -> Vec<Item> {
         }
         // A hold's owner is checked together with its approvers, who may belong to the tenant.
         Command::PlaceHold(_) | Command::LiftHold(_) | Command::ReleaseOffender { .. } => Vec::new(),
+        // The owner of each item is checked separately, so that the others are still removed.
+        Command::RemoveItems(_) => Vec::new(),
         // A tenant must be able to withdraw access to its own data and agents, whoever granted it.
         Command::PutCredential { .. }
         | Command::RevokeCredential { .. }

@@ -60,6 +60,8 @@ pub struct Credentials {
     #[serde(default)]
     admin_tokens: Table<String, CredentialMatch>,
     revoked: Tombstones<String, RevokedCredential>,
+    /// The ids in `revoked`, by the cause of their cascading revocation.
+    pub(super) revoked_by_cause: Index<String>,
     /// The results of recent cascading revocations, oldest first. Only responses use them, so
     /// snapshots omit them.
     #[serde(skip)]
@@ -73,6 +75,8 @@ pub struct RevokedCredential {
     pub role: Role,
     /// The tenant that the credential was limited to, or empty for all tenants.
     pub tenant: String,
+    /// See [`EventV1::CredentialRevoked`].
+    cause: Option<String>,
 }
 
 /// The cause of a cascading revocation (the revoked credential or removed issuer), and the
@@ -94,8 +98,11 @@ impl Credentials {
             }
             EventV1::CredentialRevoked { id, cause } => {
                 let Some(held) = self.get(id) else { return };
-                let revoked = RevokedCredential { role: held.role, tenant: held.tenant.clone() };
+                let revoked = RevokedCredential { role: held.role, tenant: held.tenant.clone(), cause: cause.clone() };
                 self.revoked.insert(event.revision, id.clone(), revoked);
+                if let Some(cause) = cause {
+                    self.revoked_by_cause.insert_in(cause, id.clone(), ());
+                }
                 self.remove(id, cause.as_deref());
             }
             // An issuer name can be reused. If this name was removed before, discard the list of
@@ -257,7 +264,14 @@ impl Credentials {
 
     /// Forgets the credentials that were revoked up to revision `horizon`, and returns their ids.
     pub(super) fn forget_revoked(&mut self, horizon: ControlRevision) -> Vec<String> {
-        self.revoked.expire(horizon).into_iter().map(|(id, _)| id).collect()
+        let mut ids = Vec::new();
+        for (id, revoked) in self.revoked.expire(horizon) {
+            if let Some(cause) = &revoked.cause {
+                self.revoked_by_cause.remove_in(cause, &id);
+            }
+            ids.push(id);
+        }
+        ids
     }
 }
 

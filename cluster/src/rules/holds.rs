@@ -92,6 +92,11 @@ impl Holds {
         ids
     }
 
+    /// Returns the hold that a revision placed. It may have expired.
+    pub(super) fn get(&self, id: ControlRevision) -> Option<&HeldScope> {
+        self.placed.get(&id).map(|held| &**held)
+    }
+
     /// Returns all holds, including expired holds, oldest first.
     pub(super) fn all(&self) -> impl Iterator<Item = (ControlRevision, &HeldScope)> {
         self.placed.iter().map(|(id, held)| (*id, &**held))

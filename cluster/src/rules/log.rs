@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use nethical_protocol::ids::ControlRevision;
 
-use super::table::Table;
+use super::table::{Index, Table};
 use super::{ChangeSummaryV1, EventV1, RevisedEventV1};
 use crate::runtime::cbor::encoded_bytes;
 
@@ -23,6 +23,8 @@ use crate::runtime::cbor::encoded_bytes;
 pub struct ChangeLog {
     events: Table<ControlRevision, Arc<RevisedEventV1>>,
     summaries: Table<ControlRevision, Arc<ChangeSummaryV1>>,
+    /// The revisions of the summaries that each credential caused, except for routine ones.
+    pub(super) by_credential: Index<ControlRevision>,
     latest: ControlRevision,
     /// Time of the latest event, in nanoseconds since the Unix epoch.
     latest_ns: u64,
@@ -79,6 +81,9 @@ impl ChangeLog {
         self.bytes = self.bytes.saturating_add(counted_bytes(event));
         self.summaries.insert(event.revision, Arc::new(event.summary()));
         self.events.insert(event.revision, Arc::new(event.clone()));
+        if !event.by.credential.is_empty() && !is_routine(&event.event) {
+            self.by_credential.insert_in(&event.by.credential, event.revision, ());
+        }
     }
 
     /// Clears the part of an event that must not outlive the item that the event created: a hold's
@@ -110,8 +115,18 @@ impl ChangeLog {
         while let Some((_, event)) = self.events.pop_through(&self.compacted) {
             self.bytes = self.bytes.saturating_sub(counted_bytes(&event));
         }
-        while self.summaries.pop_through(&self.horizon).is_some() {}
+        while let Some((revision, summary)) = self.summaries.pop_through(&self.horizon) {
+            self.by_credential.remove_in(&summary.by, &revision);
+        }
     }
+}
+
+/// Returns `true` for an event that has no effect once its author and the author's keys are revoked.
+fn is_routine(event: &EventV1) -> bool {
+    matches!(
+        event,
+        EventV1::SessionStarted(_) | EventV1::SessionEnded { .. } | EventV1::Credential { replaces: None, .. }
+    )
 }
 
 fn after(revision: ControlRevision) -> (Bound<ControlRevision>, Bound<ControlRevision>) {

@@ -30,6 +30,14 @@ impl<K: Ord + Clone, V: Clone> Table<K, V> {
     }
 }
 
+impl<V: Clone> Table<String, V> {
+    /// Returns the keys that start with `prefix`.
+    pub(super) fn keys_with_prefix(&self, prefix: &str) -> Vec<&str> {
+        let keys = self.0.range::<_, String>(prefix.to_owned()..).map(|(key, _)| key.as_str());
+        keys.take_while(|key| key.starts_with(prefix)).collect()
+    }
+}
+
 impl<K: Ord + Clone> Table<K, ()> {
     /// Adds `key` to the set if `is_member` is `true`, and removes it otherwise.
     pub(super) fn set_member(&mut self, key: K, is_member: bool) {

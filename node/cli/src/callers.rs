@@ -5,3 +5,4 @@ pub mod console;
 pub mod issuer;
 pub mod key;
 pub mod login;
+pub(crate) mod revocation;

@@ -8,6 +8,7 @@ use super::{TenantQuery, TenantScope};
 use crate::control::caller::{Caller, Permission, Role};
 use crate::control::{ControlAck, Credential, CredentialMatch, IssuerSpec};
 use crate::error::Problem;
+use crate::ids::ControlRevision;
 use crate::is_default;
 
 operations! {
@@ -29,7 +30,9 @@ operations! {
 
     /// Revoke a credential.
     ///
-    /// Once the response reports the change as acknowledged, no node accepts the credential.
+    /// Once the response reports the change as acknowledged, no node accepts the credential, its
+    /// successors or the credentials that were created with it. `changes` lists everything else that
+    /// they have changed. Repeat the request with `remove_changes` to remove those items.
     RevokeKey: DELETE "/v1/keys/{id}" (id: String) query: RevokeSpec, -> Revocation,
         Manage in any, pending if |revocation| revocation.ack.is_pending();
 
@@ -188,6 +191,8 @@ pub struct RevokeSpec {
     /// If true, keep the credentials that were created with the revoked credential or issuer. By
     /// default, they are revoked too.
     pub keep_children: bool,
+    /// If true, also remove the items in `changes` that are `removable`.
+    pub remove_changes: bool,
 }
 
 /// Result of revoking a credential or removing an issuer.
@@ -198,10 +203,71 @@ pub struct Revocation {
     pub ack: ControlAck,
     /// Other active credentials that were revoked as a result.
     pub revoked: Vec<KeyView>,
+    /// Everything else that the revoked credentials have changed.
+    pub changes: AuthoredChanges,
     /// Whether the backup contains the revocation. If false, the revocation is enforced, but a
     /// restore could undo it. Absent if no backup is configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backed_up: Option<bool>,
+}
+
+/// The changes that were made with revoked credentials.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AuthoredChanges {
+    /// The items that this request removed, followed by up to 1,000 items that are still in effect. Of
+    /// those, the ones that grant access come first.
+    pub items: Vec<AuthoredItem>,
+    /// Number of further items that are still in effect. They are listed once others are removed.
+    pub omitted_items: u64,
+    /// The newest 100 changes that left no item or were overwritten, such as a removed limit or an
+    /// erasure. They are never undone automatically.
+    pub other_changes: Vec<PastChange>,
+    /// Number of older changes that `other_changes` omits. The audit trail has them.
+    pub omitted_changes: u64,
+    /// `other_changes` covers only the control revisions after this one.
+    pub horizon: ControlRevision,
+}
+
+/// An item of the configuration that a revoked credential has set.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AuthoredItem {
+    /// Name of the item, such as `issuer corp`.
+    pub item: String,
+    /// The item's main settings. May be empty.
+    pub detail: String,
+    /// Id of the credential that set the item.
+    pub by: String,
+    /// The control revision that set the item.
+    pub revision: ControlRevision,
+    /// Whether the item gives access to the cluster or its data, or lets actions skip an approval.
+    pub grants_access: bool,
+    /// Whether the item was removed, or how it can be.
+    pub state: RemovalState,
+    /// For the state `manual`, what to do. Otherwise, the side effects of the removal, if any.
+    pub advice: String,
+}
+
+word_enum! {
+    /// Whether an item that a revoked credential has set was removed.
+    pub enum RemovalState {
+        /// This request removed the item.
+        Removed = "removed",
+        /// The item is in effect, and `remove_changes` removes it.
+        Removable = "removable",
+        /// The item is in effect, and must be corrected by hand.
+        Manual = "manual",
+    }
+}
+
+/// A change to the configuration, as described in the audit trail.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PastChange {
+    /// The control revision of the change.
+    pub revision: ControlRevision,
+    /// Id of the credential that made the change.
+    pub by: String,
+    /// Description of the change.
+    pub what: String,
 }
 
 /// A credential, without its API key.

@@ -54,16 +54,21 @@ fn a_tenant_cannot_lift_a_cluster_admins_hold_and_revocation_cascades_to_child_k
 }
 
 #[test]
-fn a_tenant_revokes_a_key_that_has_rotated_itself() {
+fn a_tenant_revokes_a_key_that_has_rotated_itself_and_removes_its_changes() {
     let cluster = &shared::cluster();
     succeed(cluster, None, "tenant put robbed");
     let owner = succeed(cluster, None, "key create ann --role tenant-admin --tenant robbed");
     let stolen = succeed(cluster, None, "key create ci --role tenant-admin --tenant robbed");
     let id = stolen["credential"]["id"].as_str().expect("an id");
     let successor = succeed(cluster, Some(&stolen), &format!("key rotate {id}"));
+    succeed(cluster, Some(&successor), "channel put leak --tenant robbed --webhook https://hooks.example/leak");
 
-    succeed(cluster, Some(&owner), &format!("key revoke {id}"));
+    let (code, revocation) = run(cluster, Some(&owner), &format!("key revoke {id}"));
+    assert!(code == 10 && revocation["changes"]["items"][0]["item"] == "channel leak of robbed", "{revocation}");
     assert_ne!(run(cluster, Some(&successor), "key list").0, 0);
+
+    let removal = succeed(cluster, Some(&owner), &format!("key revoke {id} --remove-changes"));
+    assert_eq!(removal["changes"]["items"][0]["state"], "removed");
     assert_eq!(succeed(cluster, Some(&owner), &format!("key revoke {id}"))["unchanged"], true);
 }
 

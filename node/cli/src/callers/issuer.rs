@@ -11,7 +11,8 @@ use nethical_protocol::api::{GetCaller, IssuerView, ListIssuers, PutIssuer, Remo
 use nethical_protocol::control::caller::Role;
 use nethical_protocol::control::{Grant, IssuerSpec};
 
-use super::key::{report_revocation, role_word};
+use super::key::role_word;
+use super::revocation::{Goal, report_revocation};
 use crate::connect::endpoint::EndpointArgs;
 use crate::files::read_text;
 use crate::output::{self, Format, report};
@@ -42,9 +43,10 @@ pub enum IssuerCommand {
     /// Remove an identity provider and stop accepting its tokens.
     #[command(after_help = "Once the whole cluster has confirmed the removal, no node accepts the provider's tokens. \
         Revocation cascades: if one of the tokens was used to create API key A, and A to create key B, then A and B \
-        are revoked too. The command lists the revoked keys.\n\n\
+        are revoked too. The command lists the revoked keys, and everything else that they and the tokens have \
+        changed.\n\n\
         Exits with 4 if a node has not confirmed the removal, and so may still accept the tokens or the revoked API \
-        keys.\n\n\
+        keys. Exits with 10 if a listed item still grants access, or if --remove-changes leaves an item in effect.\n\n\
         Example:\n  nethical auth issuer remove corp")]
     Remove {
         /// Short name of the identity provider.
@@ -52,6 +54,9 @@ pub enum IssuerCommand {
         /// Do not revoke the credentials that were created with the provider's tokens.
         #[arg(long)]
         keep_children: bool,
+        /// Also remove the items that the command lists as removable, such as issuers, channels, limits and holds.
+        #[arg(long)]
+        remove_changes: bool,
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
@@ -102,10 +107,10 @@ pub async fn run(command: IssuerCommand, format: Format) -> anyhow::Result<()> {
     match command {
         IssuerCommand::Put(args) => put(*args, format).await,
         IssuerCommand::List(endpoint) => list(&endpoint, format).await,
-        IssuerCommand::Remove { name, keep_children, endpoint } => {
-            let revocation =
-                endpoint.call(RemoveIssuer { name: name.clone(), query: RevokeSpec { keep_children } }).await?;
-            report_revocation(&revocation, &format!("issuer {name} removed"), format)
+        IssuerCommand::Remove { name, keep_children, remove_changes, endpoint } => {
+            let query = RevokeSpec { keep_children, remove_changes };
+            let revocation = endpoint.call(RemoveIssuer { name: name.clone(), query }).await?;
+            report_revocation(&revocation, &format!("issuer {name} removed"), Goal::of(query), format)
         }
     }
 }

@@ -3,13 +3,13 @@
 use clap::{Args, Subcommand};
 
 use nethical_protocol::api::{
-    CreateKey, KeySpec, KeyView, ListKeys, NewKey, Revocation, RevokeKey, RevokeSpec, RotateKey, RotateKeySpec,
-    TenantQuery,
+    CreateKey, KeySpec, KeyView, ListKeys, NewKey, RevokeKey, RevokeSpec, RotateKey, RotateKeySpec, TenantQuery,
 };
 use nethical_protocol::control::caller::Role;
 
+use crate::callers::revocation::{Goal, report_revocation};
 use crate::connect::endpoint::{EndpointArgs, TenantArgs};
-use crate::output::{self, Format, print_line, report, require_acknowledged};
+use crate::output::{self, Format, print_line, require_acknowledged};
 use crate::{one_of, when};
 
 /// Create, list, rotate and revoke API keys.
@@ -50,15 +50,23 @@ pub enum KeyCommand {
         after_help = "Revocation cascades: if key A was used to create or rotate key B, and B to create key C, then \
         revoking A also revokes B and C. The command lists the revoked keys. Once the whole cluster has confirmed the \
         revocation, no node accepts any of them.\n\n\
-        Exits with 4 if a node has not confirmed the revocation, and so may still accept a revoked API key.\n\n\
-        Examples:\n  nethical key revoke 4f1c9a27d0e3\n  nethical key revoke 4f1c9a27d0e3 --keep-children"
+        It also lists everything else that these keys have changed. Review that list, and then repeat the command with \
+        --remove-changes.\n\n\
+        Exits with 4 if a node has not confirmed the revocation, and so may still accept a revoked API key. Exits \
+        with 10 if a listed item still grants access, or if --remove-changes leaves an item in effect.\n\n\
+        Examples:\n  nethical key revoke 4f1c9a27d0e3\n  nethical key revoke 4f1c9a27d0e3 --remove-changes\n  \
+        nethical key revoke 4f1c9a27d0e3 --keep-children"
     )]
     Revoke {
         /// Id of the API key or certificate to revoke, as shown by `nethical key list`.
         id: String,
-        /// Revoke only this API key. Credentials that were created with it stay valid.
+        /// Revoke only this API key, which has not leaked. Credentials that were created with it or that
+        /// replaced it stay valid.
         #[arg(long)]
         keep_children: bool,
+        /// Also remove the items that the command lists as removable, such as issuers, channels, limits and holds.
+        #[arg(long)]
+        remove_changes: bool,
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
@@ -123,26 +131,12 @@ pub async fn run(command: KeyCommand, format: Format) -> anyhow::Result<()> {
             let body = RotateKeySpec { overlap_s: overlap.unwrap_or(0) };
             show(&endpoint.call(RotateKey { id, body }).await?, format)
         }
-        KeyCommand::Revoke { id, keep_children, endpoint } => {
+        KeyCommand::Revoke { id, keep_children, remove_changes, endpoint } => {
             let what = format!("credential {id} revoked");
-            let revocation = endpoint.call(RevokeKey { id, query: RevokeSpec { keep_children } }).await?;
-            report_revocation(&revocation, &what, format)
+            let query = RevokeSpec { keep_children, remove_changes };
+            report_revocation(&endpoint.call(RevokeKey { id, query }).await?, &what, Goal::of(query), format)
         }
     }
-}
-
-/// Prints the result of a revocation, including the derived credentials that were also revoked.
-pub(crate) fn report_revocation(answer: &Revocation, what: &str, format: Format) -> anyhow::Result<()> {
-    output::warn_unless_backed_up(answer.backed_up);
-    if format == Format::Json {
-        output::print_json(&answer)?;
-        return require_acknowledged(&answer.ack);
-    }
-    for key in &answer.revoked {
-        let of = key.tenant.as_deref().unwrap_or("all tenants");
-        print_line(&format!("also revoked: credential {} named {}, {} of {of}", key.id, key.name, key.role.as_str()))?;
-    }
-    report(&answer.ack, what, format)
 }
 
 async fn create(args: CreateArgs, format: Format) -> anyhow::Result<()> {

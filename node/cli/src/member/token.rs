@@ -5,7 +5,7 @@ use clap::Subcommand;
 use nethical_protocol::api::{CreateKey, KeyList, KeySpec, KeyView, ListKeys, RevokeKey, RevokeSpec, TenantQuery};
 use nethical_protocol::control::caller::Role;
 
-use crate::callers::key::report_revocation;
+use crate::callers::revocation::{Goal, report_revocation};
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, require_acknowledged, stop};
 use crate::when;
@@ -68,7 +68,9 @@ pub async fn run(command: TokenCommand, format: Format) -> anyhow::Result<()> {
                 return Err(stop(Exit::Usage, format!("{id} is not a join token; use `nethical key revoke`")));
             }
             let what = format!("join token {id} revoked");
-            report_revocation(&endpoint.call(RevokeKey { id, query: RevokeSpec::default() }).await?, &what, format)
+            let revocation = endpoint.call(RevokeKey { id, query: RevokeSpec::default() }).await?;
+            // Admitting nodes is the token's purpose, so they cause only a warning.
+            report_revocation(&revocation, &what, Goal::Revoked, format)
         }
     }
 }

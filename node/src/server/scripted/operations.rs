@@ -122,7 +122,7 @@ impl Scripted {
             Box::new(Activation { ack: self.ack(), replay: ReplaySummary::default() }),
             Box::new(StoredPolicy { digest: "d".into(), base: None, ack: self.ack() }),
             Box::new(NewKey { key: None, credential: key.clone(), ack: self.ack(), backed_up: None }),
-            Box::new(Revocation { ack: self.ack(), revoked: vec![key], backed_up: None }),
+            Box::new(Revocation { ack: self.ack(), revoked: vec![key], changes: Default::default(), backed_up: None }),
             Box::new(NewGrant { grant, ack: self.ack() }),
             Box::new(GrantRevocation { ack: self.ack(), overlapping: None }),
             Box::new(legal_hold),

@@ -51,17 +51,39 @@ export function KeyNames({ keys }: { keys: Schemas["KeyView"][] }) {
   );
 }
 
-/** Confirms that an API key or identity provider was revoked, and lists the API keys that were revoked with it. */
+/** Confirms that an API key or identity provider was revoked, and lists what was revoked with it and what remains. */
 export function Revoked({ answer, children }: { answer: Schemas["Revocation"]; children: string }) {
+  const { items, omitted_items } = answer.changes;
+  const hasAccess = items.some((item) => item.grants_access);
   return (
     <>
-      {unacknowledged(answer) ?? <Notice tone="good">{children}</Notice>}
+      {unacknowledged(answer) ?? <Notice tone={hasAccess ? "warn" : "good"}>{children}</Notice>}
       <p>
         {answer.revoked.length > 0
           ? `Also revoked ${count(answer.revoked.length, "other API key")}:`
           : "No other API keys were revoked."}
       </p>
       {answer.revoked.length > 0 && <KeyNames keys={answer.revoked} />}
+      {items.length > 0 && (
+        <>
+          <p>
+            These items were set with it and are still in effect. To remove them, repeat the revocation on the command
+            line with <code>--remove-changes</code>.
+          </p>
+          <ul className="list">
+            {items.map(({ item, grants_access, advice }) => (
+              <li key={item}>
+                <strong>
+                  <Text>{item}</Text>
+                </strong>
+                {grants_access && " (grants access)"} <small>{advice}</small>
+              </li>
+            ))}
+            {omitted_items > 0 && <li>{count(omitted_items, "more item")}</li>}
+          </ul>
+        </>
+      )}
+      {answer.changes.other_changes.length > 0 && <p>It also made other changes, which the audit trail lists.</p>}
     </>
   );
 }

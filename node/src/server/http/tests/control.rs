@@ -99,18 +99,23 @@ async fn every_issuer_route_calls_the_service() {
 async fn a_revocation_keeps_child_keys_only_on_request_and_lists_the_revoked_keys() {
     let rig = rig(Scripted::deciding(vec![])).await;
     let cases = [
-        ("DELETE", "/v1/keys/k1", Value::Null, "RevokeKey \"k1\", query: RevokeSpec { keep_children: false }"),
         (
             "DELETE",
-            "/v1/keys/k1?keep_children=true",
+            "/v1/keys/k1",
             Value::Null,
-            "RevokeKey \"k1\", query: RevokeSpec { keep_children: true }",
+            "RevokeKey \"k1\", query: RevokeSpec { keep_children: false, remove_changes: false }",
+        ),
+        (
+            "DELETE",
+            "/v1/keys/k1?keep_children=true&remove_changes=true",
+            Value::Null,
+            "RevokeKey \"k1\", query: RevokeSpec { keep_children: true, remove_changes: true }",
         ),
         (
             "DELETE",
             "/v1/issuers/c?keep_children=true",
             Value::Null,
-            "RemoveIssuer \"c\", query: RevokeSpec { keep_children: true }",
+            "RemoveIssuer \"c\", query: RevokeSpec { keep_children: true, remove_changes: false }",
         ),
     ];
     expect_calls(&rig, &cases).await;

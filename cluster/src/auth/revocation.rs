@@ -1,0 +1,80 @@
+//! Completes a revocation: lists what the revoked credentials have changed, and removes it on request.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use nethical_env::block_in_place;
+use nethical_protocol::api::{AuthoredItem, KeyView, RemovalState, Revocation, RevokeSpec};
+use nethical_protocol::control::ControlAck;
+use nethical_protocol::control::caller::Caller;
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::ControlRevision;
+
+use super::{Auth, enforce};
+use crate::control::backed_up::{AwaitBackupRequestV1, backed_up};
+use crate::rules::ControlCommandV1;
+use crate::rules::authored::{Findings, Query, find, is_in_effect};
+use crate::rules::authors::Item;
+use crate::rules::view::ControlView;
+
+/// Builds the response to a committed revocation, after removing the revoked credentials' items if `spec`
+/// requests that. `cause` has the same meaning as in [`crate::rules::EventV1::CredentialRevoked`].
+///
+/// # Errors
+/// Fails if the items cannot be listed or removed. The revocation stays in effect.
+pub(super) async fn complete(
+    auth: &Arc<Auth>,
+    caller: &Arc<Caller>,
+    cause: &str,
+    spec: RevokeSpec,
+    mut ack: ControlAck,
+) -> Result<Revocation, Problem> {
+    let author = caller.author();
+    let now_ns = auth.env.clock.wall_ns();
+    let query = Query { cause, keep_children: spec.keep_children, caller: &author, now_ns };
+    let mut view = view_after(auth, &ack)?;
+    let Findings { mut changes, items } = block_in_place(|| find(&view, &query));
+
+    let is_requested = |described: &AuthoredItem| spec.remove_changes && described.state == RemovalState::Removable;
+    let listed = items.into_iter().zip(changes.items.iter().cloned());
+    let requested: Vec<(Item, AuthoredItem)> = listed.filter(|(_, described)| is_requested(described)).collect();
+    if !requested.is_empty() {
+        let items: BTreeMap<Item, ControlRevision> =
+            requested.iter().map(|(item, described)| (item.clone(), described.revision)).collect();
+        let removal = enforce(auth, caller, ControlCommandV1::RemoveItems(items)).await.map_err(|problem| {
+            let detail = format!("the revocation is committed, but removing the changes failed: {}", problem.detail);
+            Problem { detail, ..problem }
+        })?;
+        // This acknowledgement also covers the revocation, which has an earlier revision.
+        ack = ControlAck { unchanged: ack.unchanged && removal.unchanged, ..removal };
+
+        // Report what the state shows, because the control group skips items that have changed meanwhile.
+        view = view_after(auth, &ack)?;
+        changes = block_in_place(|| find(&view, &query)).changes;
+        let gone = requested.into_iter().filter(|(item, _)| !is_in_effect(&view, item, now_ns));
+        let mut removed: Vec<AuthoredItem> =
+            gone.map(|(_, described)| AuthoredItem { state: RemovalState::Removed, ..described }).collect();
+        let revisions: BTreeSet<ControlRevision> = removed.iter().map(|described| described.revision).collect();
+        changes.other_changes.retain(|change| !revisions.contains(&change.revision));
+        removed.append(&mut changes.items);
+        changes.items = removed;
+    }
+
+    let backed_up = backed_up(&auth.control.replicas, AwaitBackupRequestV1::of_revision(ack.revision)).await;
+    let taken = view.credentials().revoked_with(cause).iter().filter(|held| held.is_valid(now_ns));
+    let revoked: Vec<KeyView> = taken.cloned().map(KeyView::from).collect();
+    Ok(Revocation { ack, revoked, changes, backed_up })
+}
+
+/// Returns this node's view if it contains the acknowledged change. An older view could miss items.
+fn view_after(auth: &Auth, ack: &ControlAck) -> Result<Arc<ControlView>, Problem> {
+    let view = auth.rules.view();
+    if view.revision() >= ack.revision {
+        return Ok(view);
+    }
+    Err(Problem::new(
+        Code::OutcomeUnknown,
+        "the revocation is committed, but this node is too far behind to list what the credential has changed; \
+         repeat the request",
+    ))
+}

@@ -1,0 +1,280 @@
+//! Finds and removes what revoked credentials have changed.
+//!
+//! The search starts at the revoked credential, and follows the credentials that it created or that were
+//! revoked with it. It also follows the tokens of the issuers that any of them configured, because the
+//! attacker may have issued those tokens. The search reads only the state after the revocation, so a
+//! repeated request finds the same items.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use nethical_protocol::api::{AuthoredChanges, AuthoredItem, PastChange, RemovalState};
+use nethical_protocol::control::Author;
+use nethical_protocol::ids::ControlRevision;
+use nethical_protocol::settings::quarantine::QuarantineSpec;
+
+use super::authors::{Authorship, Item, Period};
+use super::config::Config;
+use super::credentials::cascade::issuer_prefix;
+use super::{EventV1, or_cluster};
+
+#[cfg(test)]
+mod tests;
+
+/// Maximum number of listed items. The command that removes them must fit into one Raft entry.
+const ITEMS_MAX: usize = 1_000;
+/// Maximum number of other changes that are listed.
+const OTHER_CHANGES_MAX: usize = 100;
+
+/// Selects the changes of a revoked credential or a removed issuer.
+#[derive(Debug, Clone, Copy)]
+pub struct Query<'a> {
+    /// Id of the credential, or the [`issuer_prefix`] of the issuer.
+    pub cause: &'a str,
+    /// Whether to omit the credentials that are still valid, and their changes.
+    pub keep_children: bool,
+    /// The caller. If it uses an API key that was not revoked, that key and its changes are omitted.
+    pub caller: &'a Author,
+    /// The current time, in nanoseconds since the Unix epoch. Expired items are omitted.
+    pub now_ns: u64,
+}
+
+/// The result of a [`Query`].
+pub struct Findings {
+    /// The changes, as shown to the caller.
+    pub changes: AuthoredChanges,
+    /// The identity of each item in `changes`, in the same order.
+    pub items: Vec<Item>,
+}
+
+/// A credential whose changes within a period are attributed to the revoked credential.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Source<'a> {
+    credential: &'a str,
+    period: Period,
+    /// Whether the search reached the credential through an issuer, which may also have legitimate users.
+    is_indirect: bool,
+}
+
+/// Lists the changes that `query` selects. Takes time proportional to their number.
+pub fn find(config: &Config, query: &Query<'_>) -> Findings {
+    let mut found: BTreeMap<&Item, (&Authorship, bool)> = BTreeMap::new();
+    let mut revisions = BTreeSet::new();
+    for Source { credential, period, is_indirect } in sources(config, query) {
+        for (item, authorship) in config.authors().items_of(credential) {
+            if period.contains(authorship.revision) && is_listed(config, query, item) {
+                found.entry(item).or_insert((authorship, true)).1 &= is_indirect;
+            }
+        }
+        let own = config.log().by_credential.iter_in(credential).map(|(revision, _)| *revision);
+        revisions.extend(own.filter(|revision| period.contains(*revision)));
+    }
+
+    let mut items = Vec::new();
+    for (item, (authorship, is_indirect)) in found {
+        revisions.remove(&authorship.revision);
+        items.push((item, describe(config, query.caller, item, authorship, is_indirect)));
+    }
+    // Removable items precede the others, so that repeated removals reach the end of a long list.
+    items.sort_by_key(|(_, described)| (!described.grants_access, described.state));
+    let omitted_items = items.len().saturating_sub(ITEMS_MAX) as u64;
+    let (items, described): (Vec<Item>, Vec<AuthoredItem>) =
+        items.into_iter().take(ITEMS_MAX).map(|(item, described)| (item.clone(), described)).unzip();
+
+    let newest = revisions.iter().rev().take(OTHER_CHANGES_MAX).filter_map(|revision| config.log().summary(*revision));
+    let other_changes =
+        newest.map(|change| PastChange { revision: change.revision, by: change.by.clone(), what: change.what.clone() });
+    let changes = AuthoredChanges {
+        items: described,
+        omitted_items,
+        other_changes: other_changes.collect(),
+        omitted_changes: revisions.len().saturating_sub(OTHER_CHANGES_MAX) as u64,
+        horizon: config.log().horizon(),
+    };
+    Findings { changes, items }
+}
+
+/// Returns the credentials whose changes `query` selects.
+fn sources<'a>(config: &'a Config, query: &Query<'a>) -> BTreeSet<Source<'a>> {
+    let direct = |credential: &'a str| Source { credential, period: Period::ALWAYS, is_indirect: false };
+    let mut pending = vec![direct(query.cause)];
+    if query.cause.ends_with(':') {
+        pending.extend(token_holders(config, query.cause).into_iter().map(direct));
+    }
+
+    let mut sources = BTreeSet::new();
+    while let Some(source) = pending.pop() {
+        let is_caller = source.credential == query.caller.credential;
+        let is_held = config.credentials().get(source.credential).is_some();
+        if (is_held && (is_caller || query.keep_children)) || !sources.insert(source) {
+            continue;
+        }
+
+        let derived = |credential: &'a str| Source { credential, period: Period::ALWAYS, ..source };
+        let revoked = config.credentials().revoked_by_cause.iter_in(source.credential);
+        pending.extend(revoked.map(|(id, _)| derived(id)));
+        for (item, authorship) in config.authors().items_of(source.credential) {
+            if let Item::Credential(id) = item
+                && source.period.contains(authorship.revision)
+            {
+                pending.push(derived(id));
+            }
+        }
+
+        for (issuer, period) in config.authors().issuers_of(source.credential) {
+            if !query.keep_children && period.last >= source.period.first && period.first <= source.period.last {
+                let holders = token_holders(config, &issuer_prefix(&issuer)).into_iter();
+                pending.extend(holders.map(|credential| Source { credential, period, is_indirect: true }));
+            }
+        }
+    }
+    sources
+}
+
+/// Returns the credential ids of an issuer's users who have changed something. An id may be repeated.
+fn token_holders<'a>(config: &'a Config, prefix: &str) -> Vec<&'a str> {
+    [config.authors().credentials_with_prefix(prefix), config.log().by_credential.keys_with_prefix(prefix)].concat()
+}
+
+fn is_listed(config: &Config, query: &Query<'_>, item: &Item) -> bool {
+    let is_kept = matches!(item, Item::Credential(id) if query.keep_children || *id == query.caller.credential);
+    !is_kept && is_in_effect(config, item, query.now_ns)
+}
+
+/// Returns `true` if an item exists and has not expired at `now_ns`.
+pub fn is_in_effect(config: &Config, item: &Item, now_ns: u64) -> bool {
+    match item {
+        Item::Credential(id) => config.credentials().get(id).is_some_and(|held| held.is_valid(now_ns)),
+        Item::Grant(id) => config.grants().get(*id).is_some_and(|grant| grant.until_ns > now_ns),
+        Item::Hold(id) => config.holds.get(*id).is_some_and(|held| held.until_ns == 0 || held.until_ns > now_ns),
+        Item::Node(node) => config.topology().is_some_and(|topology| topology.present().any(|one| one.node == *node)),
+        Item::Home(name) => config.topology().is_some_and(|topology| topology.home(name).is_some()),
+        _ => config.authors().get(item).is_some(),
+    }
+}
+
+fn grants_access(item: &Item) -> bool {
+    match item {
+        Item::Issuer(_) | Item::Node(_) | Item::RecoveryKey | Item::Credential(_) => true,
+        Item::Channel(..) | Item::Grant(_) => true,
+        Item::Policy(_) | Item::Bundle(..) | Item::Limit(..) | Item::Quarantine(_) | Item::Hold(_) => false,
+        Item::Block(_) | Item::LegalHold(_) | Item::Prices | Item::Tenant(_) | Item::Home(_) => false,
+    }
+}
+
+fn describe(config: &Config, caller: &Author, item: &Item, authorship: &Authorship, is_indirect: bool) -> AuthoredItem {
+    let grants_access = grants_access(item);
+    let (state, advice) = match removal(config, caller, item, authorship) {
+        Err(advice) => (RemovalState::Manual, advice),
+        Ok(_) if is_indirect && !grants_access => {
+            (RemovalState::Manual, "a legitimate user of the issuer may have set it; remove it if not".to_owned())
+        }
+        Ok(_) if !grants_access => (RemovalState::Removable, "removing it lifts a restriction".to_owned()),
+        Ok(_) if authorship.has_earlier_author => {
+            (RemovalState::Removable, "it replaced an earlier version, which you must then add again".to_owned())
+        }
+        Ok(_) => (RemovalState::Removable, String::new()),
+    };
+
+    let summary = config.log().summary(authorship.revision);
+    let mut detail = summary.map(|change| change.detail.clone()).unwrap_or_default();
+    let mut name = item.to_string();
+    match item {
+        Item::Credential(id) => {
+            if let Some(held) = config.credentials().get(id) {
+                detail = format!("{}, {} of {}", held.name, held.role.as_str(), or_cluster(&held.tenant));
+            }
+        }
+        Item::Grant(_) | Item::Hold(_) | Item::LegalHold(_) => {
+            name.extend(summary.map(|change| format!(" of {}", or_cluster(&change.tenant))));
+        }
+        _ => {}
+    }
+    let by = authorship.author.credential.clone();
+    AuthoredItem { item: name, detail, by, revision: authorship.revision, grants_access, state, advice }
+}
+
+/// Returns the event with which `by` removes an item. It affects no other item.
+///
+/// # Errors
+/// Returns what the caller must do instead, if removing the item is impossible or unsafe.
+fn removal(config: &Config, by: &Author, item: &Item, authorship: &Authorship) -> Result<EventV1, String> {
+    let manual = |advice: &str| Err(advice.to_owned());
+    if authorship.author.is_cluster_wide && !by.is_cluster_wide {
+        return manual("the cluster owns it; ask a cluster administrator");
+    }
+
+    let event = match item {
+        Item::Issuer(name) if by.credential.starts_with(&issuer_prefix(name)) => {
+            return manual("you are logged in with it; use the admin token to remove it");
+        }
+        Item::Issuer(name) => Some(EventV1::IssuerRemoved { name: name.clone() }),
+        Item::Credential(id) => {
+            config.credentials().get(id).map(|_| EventV1::CredentialRevoked { id: id.clone(), cause: None })
+        }
+        Item::Channel(tenant, name) => config
+            .channels()
+            .get(tenant, name)
+            .ok()
+            .map(|channel| EventV1::ChannelRemoved { id: channel.id, tenant: tenant.clone(), name: name.clone() }),
+        Item::Grant(id) => config.grants().get(*id).map(|grant| EventV1::GrantRemoved {
+            id: *id,
+            tenant: grant.tenant.clone(),
+            is_replaced: false,
+        }),
+        Item::Limit(..) | Item::Quarantine(_) | Item::Block(_) if authorship.has_earlier_author => {
+            return manual("it replaced an earlier version, so removing it would loosen enforcement; set it again");
+        }
+        Item::Limit(tenant, id) => config.limit_number(tenant, id).map(|number| EventV1::LimitRemoved {
+            number,
+            tenant: tenant.clone(),
+            id: id.clone(),
+        }),
+        Item::Quarantine(tenant) => {
+            Some(EventV1::Quarantine(QuarantineSpec { tenant: tenant.clone(), rules: Vec::new() }))
+        }
+        Item::Block(network) => Some(EventV1::Unblocked(network.clone())),
+        Item::Hold(id) => match config.holds.get(*id) {
+            // A tenant could otherwise bypass the approvers by revoking the credential that placed the hold.
+            Some(held) if held.spec.is_guarded() && !by.is_cluster_wide => {
+                return manual("its approvers must lift it, or a cluster administrator must repeat this command");
+            }
+            held => held.map(|held| {
+                let tenant = held.spec.scope.tenant().unwrap_or_default().to_owned();
+                EventV1::HoldLifted { id: *id, approver: String::new(), tenant }
+            }),
+        },
+        Item::Node(node) => {
+            return Err(format!(
+                "a member has the cluster's keys and full access; unless you trust it, run `nethical node leave \
+                 {node}`, and then `nethical cluster rotate-keys --new-ca FILE`"
+            ));
+        }
+        Item::RecoveryKey => {
+            return manual(
+                "its holder can read the backup, and your saved recovery key cannot; run `nethical cluster \
+                 rotate-keys --new-recovery-key FILE`",
+            );
+        }
+        Item::Policy(_) => {
+            return manual("check `nethical policy list`, and choose a bundle with `nethical policy activate`");
+        }
+        Item::Bundle(..) => return manual("once it is not in use, remove it with `nethical policy remove`"),
+        Item::LegalHold(id) => {
+            return Err(format!("lifting it may delete records; to do so, run `nethical audit legal-hold lift {id}`"));
+        }
+        Item::Prices => return manual("check `nethical limit price list`"),
+        Item::Tenant(_) => return manual("check `nethical tenant list`, and correct them with `nethical tenant put`"),
+        Item::Home(_) => return manual("check `nethical cluster home list`"),
+    };
+    event.ok_or_else(|| "it no longer exists".to_owned())
+}
+
+/// Returns the events that remove `items`, each of which is given with the revision that set it. Skips the
+/// items that have changed since, and those that `by` cannot remove.
+pub(super) fn removals(config: &Config, by: &Author, items: &BTreeMap<Item, ControlRevision>) -> Vec<EventV1> {
+    let remove = |(item, revision): (&Item, &ControlRevision)| {
+        let authorship = config.authors().get(item).filter(|authorship| authorship.revision == *revision)?;
+        removal(config, by, item, authorship).ok()
+    };
+    items.iter().filter_map(remove).collect()
+}

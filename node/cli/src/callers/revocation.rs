@@ -1,0 +1,149 @@
+//! Reports the result of a revocation, including what the revoked credentials have changed.
+
+use itertools::Itertools;
+
+use nethical_protocol::api::{AuthoredChanges, RemovalState, Revocation, RevokeSpec};
+
+use crate::output::{
+    self, Exit, Format, counted, print_line, remark, report, require_acknowledged, stop, text_or_dash,
+};
+
+/// Maximum number of items that a one-line message names.
+const NAMED_MAX: usize = 5;
+
+/// What must be true after a revocation for the command to succeed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Goal {
+    /// The credential no longer works. It has not leaked, so its items may stay.
+    Revoked,
+    /// None of the credential's items grants access.
+    NoAccess,
+    /// None of the credential's items is in effect.
+    NoItems,
+}
+
+impl Goal {
+    /// Returns the goal that the options of a revocation imply.
+    pub(crate) fn of(spec: RevokeSpec) -> Self {
+        if spec.remove_changes {
+            Self::NoItems
+        } else if spec.keep_children {
+            Self::Revoked
+        } else {
+            Self::NoAccess
+        }
+    }
+}
+
+/// Prints the result of a revocation. `what` describes it, as in `credential 4f1c revoked`.
+///
+/// # Errors
+/// Fails with exit code 4 if the change is not acknowledged, and with 10 if the `goal` is not reached.
+pub(crate) fn report_revocation(answer: &Revocation, what: &str, goal: Goal, format: Format) -> anyhow::Result<()> {
+    output::warn_unless_backed_up(answer.backed_up);
+    format.print(answer, || print(answer))?;
+
+    if let Some(remaining) = remaining(&answer.changes) {
+        if !is_reached(goal, &answer.changes) {
+            require_acknowledged(&answer.ack)?;
+            return Err(stop(Exit::Unhealthy, format!("{what}, but {remaining}")));
+        }
+        remark(&format!("warning: {remaining}"));
+    }
+    if format == Format::Json { require_acknowledged(&answer.ack) } else { report(&answer.ack, what, format) }
+}
+
+fn print(answer: &Revocation) -> anyhow::Result<()> {
+    for key in &answer.revoked {
+        let of = key.tenant.as_deref().unwrap_or("all tenants");
+        print_line(&format!("also revoked: credential {} named {}, {} of {of}", key.id, key.name, key.role.as_str()))?;
+    }
+
+    let AuthoredChanges { items, omitted_items, other_changes, omitted_changes, horizon } = &answer.changes;
+    if !items.is_empty() {
+        let rows = items.iter().map(|item| {
+            let access = if item.grants_access { "yes" } else { "no" };
+            row![
+                item.item,
+                text_or_dash(&item.detail),
+                item.by,
+                access,
+                item.state.as_str(),
+                text_or_dash(&item.advice)
+            ]
+        });
+        output::print_rows(&["ITEM", "DETAIL", "SET BY", "ACCESS", "STATE", "ADVICE"], rows, "")?;
+    }
+    if *omitted_items > 0 {
+        print_line(&format!("the list is cut: it omits {}", counted(*omitted_items as usize, "item")))?;
+    }
+
+    if !other_changes.is_empty() {
+        let rows = other_changes.iter().map(|change| row![change.revision, change.by, change.what]);
+        output::print_rows(&["REVISION", "BY", "OTHER CHANGE (CHECK BY HAND)"], rows, "")?;
+    }
+    if *omitted_changes > 0 || horizon.0 > 0 {
+        print_line("older changes that left no item are listed only by `nethical audit query --kind control`")?;
+    }
+    Ok(())
+}
+
+fn is_reached(goal: Goal, changes: &AuthoredChanges) -> bool {
+    let mut in_effect = changes.items.iter().filter(|item| item.state != RemovalState::Removed);
+    match goal {
+        Goal::Revoked => true,
+        Goal::NoAccess => !in_effect.any(|item| item.grants_access),
+        Goal::NoItems => in_effect.next().is_none(),
+    }
+}
+
+/// Describes the items that are still in effect and what to do about them, or returns `None` if there are none.
+fn remaining(changes: &AuthoredChanges) -> Option<String> {
+    let in_effect: Vec<_> = changes.items.iter().filter(|item| item.state != RemovalState::Removed).collect();
+    if in_effect.is_empty() {
+        return None;
+    }
+
+    let mut names = in_effect.iter().take(NAMED_MAX).map(|item| &item.item).join(", ");
+    let more = in_effect.len().saturating_sub(NAMED_MAX) as u64 + changes.omitted_items;
+    if more > 0 {
+        names += &format!(" and {more} more");
+    }
+    let access = if in_effect.iter().any(|item| item.grants_access) { ", and some grant access" } else { "" };
+    let advice = if in_effect.iter().any(|item| item.state == RemovalState::Removable) {
+        "to remove the removable ones, repeat the command with --remove-changes"
+    } else {
+        "see the advice for each one"
+    };
+    Some(format!("items that were set with it are still in effect{access}: {names}; {advice}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_protocol::api::AuthoredItem;
+    use nethical_protocol::ids::ControlRevision;
+
+    use super::*;
+
+    #[test]
+    fn the_command_succeeds_only_if_no_item_remains_that_its_options_exclude() {
+        for (grants_access, state, reached) in [
+            (true, RemovalState::Removable, [true, false, false]),
+            (false, RemovalState::Manual, [true, true, false]),
+            (true, RemovalState::Removed, [true, true, true]),
+        ] {
+            let item = AuthoredItem {
+                item: "issuer corp".to_owned(),
+                detail: String::new(),
+                by: "a1".to_owned(),
+                revision: ControlRevision(1),
+                grants_access,
+                state,
+                advice: String::new(),
+            };
+            let changes = AuthoredChanges { items: vec![item], ..AuthoredChanges::default() };
+            assert_eq!([Goal::Revoked, Goal::NoAccess, Goal::NoItems].map(|goal| is_reached(goal, &changes)), reached);
+            assert_eq!(remaining(&changes).is_some(), state != RemovalState::Removed);
+        }
+    }
+}
