@@ -284,7 +284,7 @@ impl ControlCommandV1 {
             Self::PutCredential { credential, ttl_s, replaces } => {
                 credentials::put(state, by, credential, *ttl_s, replaces.as_ref())
             }
-            Self::AddAdminToken(mark) => Ok(credentials::add_admin_token(state, mark)),
+            Self::AddAdminToken(mark) => credentials::add_admin_token(state, by, mark),
             Self::RevokeCredential { id, .. } => credentials::revoke(state, id),
             Self::RemoveItems(items) => Ok(authored::removals(state, by, items).into_iter().next()),
             Self::StartSession(session) => Ok(sessions::start(state, session)),

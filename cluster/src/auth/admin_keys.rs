@@ -2,7 +2,8 @@
 //!
 //! An *admin key* is an API key with the role `root`. It is either an admin token from a node's
 //! configuration or the result of rotating one. The cluster registers each configured token only
-//! once, so a token that was revoked or rotated stays invalid although it is still configured.
+//! once, so a token that was revoked or rotated stays invalid although it is still configured. A new
+//! token of a node that joined is revoked together with the node's join token.
 //!
 //! A node that restarts during an outage has no control state, but an operator must still be able to
 //! inspect and resume the cluster. Each node therefore stores the digests of the admin keys on its
@@ -18,8 +19,9 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 
 use crate::auth::Auth;
-use crate::control::change::change;
+use crate::control::change::submit_change_as;
 use crate::rules::ControlCommandV1;
+use crate::rules::authors::Item;
 use crate::rules::config::Config;
 use crate::rules::credentials::{ADMIN_TOKEN_ID, caller_of, mark_of};
 use crate::runtime::message::encoded;
@@ -69,7 +71,11 @@ pub fn check_registered(config: &Config, configured: Option<&CredentialMatch>) -
     if configured.is_none_or(|mark| config.credentials().admin_tokens().any(|known| known == mark)) {
         return Ok(());
     }
-    Err(Problem::new(Code::NotReady, "the cluster has not registered the admin token yet").retry_after_ms(250))
+    Err(Problem::new(
+        Code::NotReady,
+        "the cluster has not registered the admin token yet; if this lasts, see the node's log",
+    )
+    .retry_after_ms(250))
 }
 
 /// Registers this node's admin token, unless the cluster already has a record of it.
@@ -89,8 +95,18 @@ pub async fn register_token(auth: Arc<Auth>) {
                      revoke them with `nethical key revoke`"
                 );
             }
-            if let Err(problem) = change(&auth.control, ControlCommandV1::AddAdminToken(mark.clone())).await {
-                tracing::debug!(%problem, "failed to register the admin token; retrying");
+            let by = view.authors().of(&Item::Node(auth.rules.options.node));
+            match submit_change_as(&auth.control, &by, ControlCommandV1::AddAdminToken(mark.clone())).await {
+                Ok(_) => {}
+                Err(problem) if problem.code == Code::Forbidden => {
+                    tracing::error!(
+                        %problem,
+                        "the cluster refuses a new admin token from this node, because the credential that added the \
+                         node was revoked; remove listener.admin_token here, and set it on another node"
+                    );
+                    return;
+                }
+                Err(problem) => tracing::debug!(%problem, "failed to register the admin token; retrying"),
             }
         }
         auth.env.clock.sleep(RETRY_INTERVAL).await;

@@ -53,7 +53,7 @@ pub(super) fn apply(state: &mut ControlState, commands: Vec<Carried>, now_ns: u6
 /// Returns the commands that carry the changes between `point` and `newest` over to `point`.
 pub(super) fn commands(point: &ControlView, newest: &ControlView, now_ns: u64) -> Vec<Carried> {
     let mut commands = by_cluster(revocations(point, newest));
-    commands.extend(by_cluster(later_admin_tokens(point, newest)));
+    commands.extend(later_admin_tokens(point, newest));
     commands.extend(removals(point, newest).into_iter().map(|(_, command)| (Author::cluster(), command)));
     commands.extend(legal_holds(point, newest));
     commands.extend(by_cluster(longer_retention(point, newest)));
@@ -116,17 +116,29 @@ fn revocations(point: &ControlView, newest: &ControlView) -> Vec<ControlCommandV
 
 /// Registers the admin tokens that were added after `point`, and revokes those that are no longer
 /// permanent. A restored node would otherwise register its configured token as a new one.
-fn later_admin_tokens(point: &ControlView, newest: &ControlView) -> Vec<ControlCommandV1> {
+fn later_admin_tokens(point: &ControlView, newest: &ControlView) -> Vec<Carried> {
     let known: Vec<_> = point.credentials().admin_tokens().collect();
     let later = newest.credentials().admin_tokens().filter(|mark| !known.contains(mark));
     let mut commands = Vec::new();
     for (earlier, mark) in (known.len()..).zip(later) {
-        commands.push(ControlCommandV1::AddAdminToken(mark.clone()));
+        let id = admin_token_id(earlier);
+        // The token stays below its nearest ancestor that the restore keeps.
+        let parent = newest.authors().ancestry(&id).skip(1).find(|ancestor| is_kept(ancestor, point, newest));
+        commands
+            .push((Author::cluster_wide(parent.unwrap_or_default()), ControlCommandV1::AddAdminToken(mark.clone())));
         if !newest.credentials().admin_keys().any(|key| key.mark == *mark && key.until_ns == 0) {
-            commands.push(ControlCommandV1::RevokeCredential { id: admin_token_id(earlier), keep_children: true });
+            commands.push((Author::cluster(), ControlCommandV1::RevokeCredential { id, keep_children: true }));
         }
     }
     commands
+}
+
+/// Returns whether an API key, or the issuer of a token, exists in `point` and has not changed since.
+fn is_kept(credential: &str, point: &ControlView, newest: &ControlView) -> bool {
+    match credential.split_once(':') {
+        Some((name, _)) => point.issuers().get(name).is_some_and(|issuer| newest.issuers().get(name) == Some(issuer)),
+        None => point.credentials().get(credential).is_some_and(|held| !is_withdrawn(held, newest)),
+    }
 }
 
 /// Returns whether a credential has been revoked or rotated in `newest`.

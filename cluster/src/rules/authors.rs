@@ -160,6 +160,16 @@ impl Authors {
         self.get(item).is_some_and(|authorship| authorship.author.is_cluster_wide)
     }
 
+    /// Returns `credential`, the credential that created it, and so on. Includes recently revoked ones.
+    pub fn ancestry<'a>(&'a self, credential: &'a str) -> impl Iterator<Item = &'a str> {
+        let creator = move |id: &&'a str| {
+            let authorship = self.get(&Item::Credential((*id).to_owned()));
+            authorship.map(|authorship| authorship.author.credential.as_str())
+        };
+        // The bound guards against a credential that claims to be its own ancestor.
+        std::iter::successors(Some(credential), creator).take(self.items.len() + 1)
+    }
+
     /// Returns the items whose author is `credential`.
     pub fn items_of<'a>(&'a self, credential: &str) -> impl Iterator<Item = (&'a Item, &'a Authorship)> + use<'a> {
         self.by_credential.iter_in(credential).filter_map(move |(item, _)| Some((&**item, self.get(item)?)))

@@ -352,11 +352,25 @@ pub(super) fn put(
 }
 
 /// Returns the event that registers an admin token, or `None` if it has been registered before.
-pub(super) fn add_admin_token(state: &ControlState, mark: &CredentialMatch) -> Option<EventV1> {
+///
+/// `by` is the author of the node that has the token in its configuration. For a node that joined, the
+/// token thus descends from the join token, and is revoked with the credential that created that.
+///
+/// # Errors
+/// Returns `forbidden` if that credential has already been revoked.
+pub(super) fn add_admin_token(
+    state: &ControlState,
+    by: &Author,
+    mark: &CredentialMatch,
+) -> Result<Option<EventV1>, Problem> {
     let held = state.credentials();
     if held.admin_tokens().any(|known| known == mark) {
-        return None;
+        return Ok(None);
     }
+
+    let is_skipped = |id: &str| held.revoked(id).is_some_and(|revoked| is_ancestor_of_any_node(revoked.role));
+    let parent = state.authors().ancestry(&by.credential).find(|id| !is_skipped(id)).unwrap_or_default();
+    check_not_revoked(state, parent)?;
 
     let credential = Credential {
         id: admin_token_id(held.admin_tokens.len()),
@@ -369,10 +383,17 @@ pub(super) fn add_admin_token(state: &ControlState, mark: &CredentialMatch) -> O
         mark: mark.clone(),
         until_ns: 0,
         since_ns: state.now_ns(),
-        by: String::new(),
-        lineage: Lineage::default(),
+        by: by.credential.clone(),
+        lineage: Lineage { parent: parent.to_owned(), ..Lineage::default() },
     };
-    Some(EventV1::Credential { credential, replaces: None })
+    Ok(Some(EventV1::Credential { credential, replaces: None }))
+}
+
+/// Returns `true` for the roles that trusted nodes descend from too, and that are revoked routinely: a
+/// join token after its use, and an admin token when it is lost. Such a revocation must not prevent an
+/// operator from recovering access through a node's configuration.
+fn is_ancestor_of_any_node(role: Role) -> bool {
+    matches!(role, Role::Join | Role::Root)
 }
 
 /// Returns the id of the admin token that is registered after `earlier` others.
@@ -398,6 +419,8 @@ fn minted_at(held: &Credentials, by: &Author, old: Option<&str>, revision: Contr
 pub(super) fn check_author(state: &ControlState, entry: &ChangeV1) -> Result<(), Problem> {
     let is_exempt = match &entry.change {
         ControlCommandV1::EndSession(_) => true,
+        // `add_admin_token` has its own check.
+        ControlCommandV1::AddAdminToken(_) => true,
         // A caller that has revoked itself repeats the change until it is acknowledged.
         ControlCommandV1::RevokeCredential { id, .. } => state.credentials().get(id).is_none(),
         ControlCommandV1::RemoveIssuer { name, .. } => state.issuers().get(name).is_none(),

@@ -6,6 +6,9 @@
 //!   has seen the secret.
 //! - Revoking an API key also revokes the keys that it replaced and the keys that replaced it (its
 //!   *successors*), together with their subtrees.
+//! - An admin token from the configuration of a joined node is a child of the node's join token. It does
+//!   not revoke itself when it revokes that join token or an admin token, because an operator adds such a
+//!   token in order to replace a lost or leaked one.
 //! - `keep_children` keeps the subtree and the successors, like Vault's `revoke-orphan`. Only a caller
 //!   outside the subtree may use this option. Otherwise, an attacker could create credentials with a
 //!   stolen key and then detach them from that key.
@@ -13,10 +16,10 @@
 use std::collections::BTreeSet;
 
 use nethical_protocol::control::Credential;
-use nethical_protocol::control::caller::forbidden;
+use nethical_protocol::control::caller::{Role, forbidden};
 use nethical_protocol::error::Problem;
 
-use super::Credentials;
+use super::{Credentials, is_ancestor_of_any_node};
 use crate::rules::table::Index;
 use crate::rules::{ChangeV1, ControlCommandV1, ControlState, EventV1, invalid};
 
@@ -47,14 +50,21 @@ pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result
     if is_issuer {
         roots.extend(credentials.children.keys().map(String::as_str).filter(|parent| is_bearer(parent)));
     }
-    let subtree = reachable(&roots, &[&credentials.children]);
+    let role = credentials.get(&cause).map(|held| held.role);
+    let is_spared =
+        credentials.admin_tokens.contains_key(by) && !roots.contains(by) && role.is_some_and(is_ancestor_of_any_node);
+    let spared = is_spared.then_some(by);
+    let subtree = reachable(&roots, &[&credentials.children], spared);
     if keep_children && (subtree.contains(by) || is_bearer(by)) {
         let detail = "you cannot use --keep-children here, because the revocation covers your own credential; use an \
             unrelated credential or the admin token";
         return Err(forbidden(detail));
     }
-    let taken =
-        if keep_children { roots } else { reachable(&roots, &[&credentials.children, &credentials.successors]) };
+    let taken = if keep_children {
+        roots
+    } else {
+        reachable(&roots, &[&credentials.children, &credentials.successors], spared)
+    };
     let is_successor = credentials.get(by).is_some_and(|own| own.lineage.replaces.as_ref() == Some(&cause));
     if is_successor && taken.contains(by) {
         return Err(invalid(format!(
@@ -62,8 +72,9 @@ pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result
              the rotation's overlap ends"
         )));
     }
-    // A restore repeats revocations on its own behalf, and must not be refused.
-    if !by.is_empty() {
+    // A restore repeats revocations on its own behalf, and must not be refused. Nor may a stolen key become
+    // irrevocable by being the ancestor of the last admin token.
+    if !by.is_empty() && (role == Some(Role::Root) || taken.contains(by)) {
         check_admin_key_remains(credentials, &taken)?;
     }
     let taken = taken.into_iter().filter(|id| *id != cause.as_str() && credentials.get(id).is_some());
@@ -93,13 +104,13 @@ fn generations<'a>(credentials: &'a Credentials, id: &str) -> BTreeSet<&'a str> 
     ids
 }
 
-/// Returns `roots` together with all ids that the `edges` lead to from there.
-fn reachable<'a>(roots: &BTreeSet<&'a str>, edges: &[&'a Index<String>]) -> BTreeSet<&'a str> {
+/// Returns `roots` together with all ids that the `edges` lead to from there, without passing `spared`.
+fn reachable<'a>(roots: &BTreeSet<&'a str>, edges: &[&'a Index<String>], spared: Option<&str>) -> BTreeSet<&'a str> {
     let mut ids = BTreeSet::new();
     let mut pending: Vec<&'a str> = roots.iter().copied().collect();
     while let Some(id) = pending.pop() {
-        if ids.insert(id) {
-            for index in edges.iter().copied() {
+        if spared != Some(id) && ids.insert(id) {
+            for index in edges {
                 pending.extend(index.iter_in(id).map(|(next, _)| next.as_str()));
             }
         }

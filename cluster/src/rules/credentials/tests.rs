@@ -410,7 +410,7 @@ fn a_rotated_admin_token_stays_invalid_although_it_is_still_configured() {
     assert!(!is_accepted(&mut state, ADMIN_TOKEN_ID, put(None)), "the role cannot be assigned");
     assert!(is_accepted(&mut state, ADMIN_TOKEN_ID, put(Some((ADMIN_TOKEN_ID.to_owned(), 0)))));
 
-    assert_eq!(add_admin_token(&state, &mark_of("first")), None);
+    assert_eq!(add_admin_token(&state, &author(""), &mark_of("first")), Ok(None));
     assert_eq!([id_of(&state, "first"), id_of(&state, "ntha_b2_00")], [None, Some("b2".to_owned())]);
 }
 
@@ -422,4 +422,61 @@ fn the_last_admin_token_cannot_be_revoked() {
     assert!(is_accepted(&mut state, "", ControlCommandV1::AddAdminToken(mark_of("second"))));
     assert!(is_accepted(&mut state, "admin-token-2", revocation(ADMIN_TOKEN_ID, true)));
     assert_eq!([id_of(&state, "first"), id_of(&state, "second")], [None, Some("admin-token-2".to_owned())]);
+}
+
+/// Returns a state with the admin token `first`, its key `ann`, and the join token `join` that `by` created.
+fn with_join_token(by: &str) -> ControlState {
+    let mut state = with_admin_token("first");
+    assert!(matches!(put(&mut state, credential("ann", Role::ClusterAdmin, "")), ChangeResult::Revision(_)));
+    let credential =
+        Credential { by: by.into(), regions: vec!["eu-west-1".into()], ..credential("join", Role::Join, "") };
+    let change = ControlCommandV1::PutCredential { credential, ttl_s: 900, replaces: None };
+    assert!(matches!(submit(&mut state, 1, change), ChangeResult::Revision(_)));
+    state
+}
+
+/// Registers an admin token from the configuration of a node that joined with the token `join`.
+fn is_registered(state: &mut ControlState, token: &str) -> bool {
+    is_accepted(state, "join", ControlCommandV1::AddAdminToken(mark_of(token)))
+}
+
+#[test]
+fn the_admin_token_of_a_joined_node_ends_with_the_key_that_added_the_node() {
+    for is_join_token_revoked in [false, true] {
+        let mut state = with_join_token("ann");
+        if is_join_token_revoked {
+            assert!(is_accepted(&mut state, "ann", revocation("join", false)));
+        }
+        assert!(is_registered(&mut state, "own") && id_of(&state, "own").is_some());
+
+        assert!(is_accepted(&mut state, ADMIN_TOKEN_ID, revocation("ann", false)));
+        assert_eq!(ids(&state), [ADMIN_TOKEN_ID]);
+        assert!(!is_registered(&mut state, "another"), "a restart with a new token must not regain access");
+        assert!(is_registered(&mut state, "first"), "the cluster's own token is still accepted");
+    }
+}
+
+#[test]
+fn a_lost_or_leaked_admin_token_can_be_replaced_through_a_joined_node() {
+    for (keep_children, left) in [(true, vec!["admin-token-2", "ann", "join"]), (false, vec!["admin-token-2"])] {
+        let mut state = with_join_token(ADMIN_TOKEN_ID);
+        assert!(is_registered(&mut state, "second"));
+        assert!(is_accepted(&mut state, "admin-token-2", revocation(ADMIN_TOKEN_ID, keep_children)));
+        assert_eq!(ids(&state), left);
+        assert!(is_registered(&mut state, "third"));
+    }
+}
+
+#[test]
+fn a_key_that_has_rotated_the_last_admin_token_can_be_revoked() {
+    let mut state = with_join_token("ann");
+    let old = state.credentials().get(ADMIN_TOKEN_ID).expect("it is registered").clone();
+    let credential = Credential { id: "taken".into(), by: "ann".into(), ..old };
+    let replaces = Some((ADMIN_TOKEN_ID.to_owned(), 0));
+    let rotation = ControlCommandV1::PutCredential { credential, ttl_s: 0, replaces };
+    assert!(matches!(submit(&mut state, 1, rotation), ChangeResult::Revision(_)));
+
+    assert!(!is_accepted(&mut state, "taken", revocation("ann", false)), "the caller would lock itself out");
+    assert!(is_accepted(&mut state, "zoe", revocation("ann", false)));
+    assert_eq!(ids(&state), [ADMIN_TOKEN_ID]);
 }
