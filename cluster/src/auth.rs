@@ -1,5 +1,5 @@
-//! Handles the operations on credentials, token issuers and blocked addresses. A caller can never
-//! obtain a credential with more permissions than it has itself.
+//! Handles the operations on credentials, token issuers and blocked addresses. Only a cluster
+//! administrator can obtain a credential that reaches beyond its own tenant.
 
 use std::sync::Arc;
 
@@ -167,13 +167,10 @@ fn no_credential(id: &str) -> Problem {
     Problem::new(Code::NotFound, format!("there is no credential {id:?}; see `nethical key list`"))
 }
 
-/// Fails if a credential with `role` would have permissions that the caller does not have.
+/// Fails if `role` has power over the cluster, and the caller does not.
 fn check_role(caller: &Caller, role: Role) -> Result<(), Problem> {
     match role {
-        Role::Root if caller.role != Role::Root => {
-            Err(forbidden("only an admin token can rotate or revoke an admin token"))
-        }
-        Role::ClusterAdmin | Role::Join if !caller.role.may(Permission::Operate) => Err(forbidden(
+        Role::Root | Role::ClusterAdmin | Role::Join if !caller.role.may(Permission::Operate) => Err(forbidden(
             "only a cluster_admin can create, rotate or revoke a cluster_admin credential or a join token",
         )),
         _ => Ok(()),

@@ -32,7 +32,8 @@ word_enum! {
         Operator = "operator",
         /// An administrator who manages one tenant's limits, credentials and policy bundles.
         TenantAdmin = "tenant_admin",
-        /// An administrator who manages the cluster's tenants, policies, members and erasures.
+        /// An administrator with full power over the cluster. It cannot request decisions itself, so that
+        /// its key is of no use in an agent's configuration.
         ClusterAdmin = "cluster_admin",
         /// A join token, with which new nodes join the cluster. It gives no access to the API.
         Join = "join",
@@ -89,7 +90,15 @@ pub const GRANTS: [(Role, &[Permission]); Role::ALL.len()] = [
     ),
     (
         Role::ClusterAdmin,
-        &[Permission::Read, Permission::Review, Permission::Hold, Permission::Manage, Permission::Operate],
+        &[
+            Permission::Read,
+            Permission::Review,
+            Permission::Hold,
+            Permission::Approve,
+            Permission::Grant,
+            Permission::Manage,
+            Permission::Operate,
+        ],
     ),
     (Role::Join, &[]),
     (Role::Root, &Permission::ALL),
@@ -350,7 +359,8 @@ mod tests {
             assert_eq!(GRANTS.iter().filter(|(listed, _)| *listed == role).count(), 1, "{role:?}");
         }
         assert!(!Role::Agent.may(Permission::Assert) && !Role::Gateway.may(Permission::Read));
-        assert!(!Role::ClusterAdmin.may(Permission::Approve), "policy authors must not approve exceptions");
+        let lacking: Vec<_> = Permission::ALL.into_iter().filter(|one| !Role::ClusterAdmin.may(*one)).collect();
+        assert_eq!(lacking, [Permission::Decide, Permission::Assert]);
         let refused = caller(Role::Auditor, None).check(Permission::Hold).expect_err("an auditor reads");
         assert_eq!(
             refused.detail,

@@ -22,7 +22,7 @@ pub enum KeyCommand {
         auditor       reads the audit trail\n  \
         operator      quarantines and releases agents, approves and denies actions\n  \
         tenant-admin  an operator who also sets limits and creates credentials\n  \
-        cluster-admin manages tenants, policies and nodes\n\n\
+        cluster-admin has full power over the cluster\n\n\
         Examples:\n  nethical key create booking-gateway --role gateway --tenant airline\n  \
         nethical key create booking-bot --role agent --tenant airline --agent booking-bot --ttl 30d\n  \
         nethical key create japan --role gateway --tenant airline --agent 'jp-*' --home tokyo\n  \

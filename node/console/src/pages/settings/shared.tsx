@@ -14,7 +14,7 @@ export const ROLES = [
   ["approver", "Approver: only reviews approvals"],
   ["operator", "Operator: places holds, reviews approvals"],
   ["tenant_admin", "Tenant admin: manages one tenant"],
-  ["cluster_admin", "Cluster admin: manages the cluster"],
+  ["cluster_admin", "Cluster admin: has full power over the cluster"],
 ] as const;
 
 export function roleName(role: string): string {
