@@ -87,9 +87,13 @@ pub struct TenantSpec {
     /// How the tenant's agents are distributed over partitions. It cannot be changed after the
     /// tenant is created. Default: `spread`.
     pub placement: Option<Placement>,
-    /// The home (set of partitions) that hosts the tenant's agents. It cannot be changed after the
-    /// tenant is created. Required for a new tenant if the cluster has several homes.
+    /// The home (set of partitions) that hosts the tenant's agents. It cannot be changed once any of
+    /// the tenant's agents has acted or is under a hold. Required for a new tenant if the cluster has
+    /// several homes.
     pub home: Option<String>,
+    /// The value that `home` will have once the cluster has checked that the tenant is unused. Ignored
+    /// in requests.
+    pub pending_home: Option<String>,
     /// Rules that assign agents to other homes by name pattern. The first matching rule applies.
     /// Rules can be added but not removed. A rule is rejected if it would change the home of an
     /// agent that has already acted or is under a hold. A new rule is inserted before the first
@@ -142,11 +146,18 @@ impl TenantSpec {
         self.home_by(self.agent_homes.as_deref().unwrap_or_default(), agent)
     }
 
-    /// Returns `true` if the rules in `pending_agent_homes` would assign `agent` to a different
-    /// home. Such an agent is not assigned to any partition until the cluster has checked these
-    /// rules.
+    /// Returns `true` if a change of the tenant's home or of its home assignment rules is pending.
+    pub fn has_pending_homes(&self) -> bool {
+        self.pending_home.is_some() || self.pending_agent_homes.is_some()
+    }
+
+    /// Returns `true` if `agent` is not assigned to any partition until the cluster has checked a
+    /// pending change. This applies if the rules in `pending_agent_homes` would assign the agent to a
+    /// different home. A `pending_home` applies to all agents, because the default home also stores
+    /// the counters of the tenant's shared limits.
     pub fn is_home_pending(&self, agent: &str) -> bool {
-        self.pending_agent_homes.as_ref().is_some_and(|rules| self.home_by(rules, agent) != self.home_of(agent))
+        self.pending_home.is_some()
+            || self.pending_agent_homes.as_ref().is_some_and(|rules| self.home_by(rules, agent) != self.home_of(agent))
     }
 
     fn home_by<'a>(&'a self, rules: &'a [AgentHome], agent: &str) -> &'a str {

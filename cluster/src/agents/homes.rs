@@ -13,6 +13,9 @@
 //! 3. If every leader reports that it has no such agent, the rules are activated. If a leader has
 //!    such an agent or cannot be sure, the rules are dropped.
 //!
+//! A change of the tenant's own home takes the same steps. It requires a tenant without any state or
+//! audit records, because queries and erasures no longer reach the previous home.
+//!
 //! The node that received the request performs these steps. The control group's leader also
 //! performs steps 2 and 3 for all pending rules, so that a crash cannot leave rules pending.
 
@@ -21,12 +24,15 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use nethical_env::run_blocking;
+use nethical_audit::filter::Filter;
+use nethical_audit_store::search::{Order, Search};
+use nethical_env::{run_blocking, timeout};
 use nethical_ledger::agent::AgentKey;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::control::{AgentHome, Author, ControlAck, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::NodeId;
+use nethical_protocol::ids::{KeyedId, NodeId};
+use nethical_protocol::limits::SEARCH_BYTES_MAX;
 
 use crate::agents::Agents;
 use crate::agents::messages::{CheckHomesRequestV1, CheckHomesResponseV1};
@@ -34,6 +40,7 @@ use crate::agents::names::{self, Names};
 use crate::control::change::{await_revision, commit, submit_change_as};
 use crate::control::messages::ChangeRulesV1;
 use crate::decide::actor::command::actor_keys;
+use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::{call_leader, confirmed_local_leader, local_control_leader};
 use crate::rules::homes::{self, HomeRulesResultV1};
 use crate::rules::view::ControlView;
@@ -44,8 +51,12 @@ use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Timeout for a partition leader's check, which may have to read agent names from the audit trail.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
+/// Time for searching a partition's audit log for a tenant's records.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pause between the pages of that search, which lets other tasks run.
+const SEARCH_PAUSE: Duration = Duration::from_millis(1);
 
-/// Creates or updates a tenant, and waits until its home assignment rules are active.
+/// Creates or updates a tenant, and waits until its home and its home assignment rules are active.
 ///
 /// # Errors
 /// Returns `invalid-change` if an existing agent conflicts with the rules; the message identifies
@@ -53,31 +64,34 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
 pub async fn put_tenant(agents: &Agents, caller: Arc<Caller>, spec: TenantSpec) -> Result<ControlAck, Problem> {
     let tenant = spec.tenant.clone();
     let asked = spec.agent_homes.clone().unwrap_or_default();
+    let home = spec.home.clone();
+    let has_home = |known: &TenantSpec| home.is_none() || known.home == home;
     let view = agents.rules.view();
     // Look for conflicting agents before recording the rules as pending. While rules are pending,
     // the agents that they would move cannot get decisions. This early check finds most conflicts
     // without that interruption.
-    if let Some(old) = view.tenant(&tenant).filter(|_| !asked.is_empty()) {
-        let mut planned = spec.clone();
+    if let Some(old) = view.tenant(&tenant).filter(|old| !asked.is_empty() || !has_home(&old.spec)) {
+        let mut planned = TenantSpec { pending_home: home.clone(), ..spec.clone() };
         homes::merge(&mut planned, Some(&old.spec))?;
         check(agents, &view, &planned).await?;
     }
     let mut ack = commit(agents.control.clone(), caller.clone(), ChangeRulesV1::PutTenant(spec)).await?;
-    if asked.is_empty() {
+    if asked.is_empty() && agents.rules.view().tenant(&tenant).is_none_or(|known| has_home(&known.spec)) {
         return Ok(ack);
     }
     if let Some(settled) = settle(agents, &caller.author(), &tenant).await? {
         await_revision(&agents.control, settled.revision).await;
         ack = ControlAck { unchanged: ack.unchanged && settled.unchanged, ..settled };
     }
-    let known = agents.rules.view().tenant(&tenant).and_then(|tenant| tenant.spec.agent_homes.clone());
-    match known.is_some_and(|rules| asked.iter().all(|rule| rules.contains(rule))) {
-        true => Ok(ack),
-        false => Err(Problem::new(
-            Code::OutcomeUnknown,
-            "it is unknown whether the agents were assigned to the home; repeat the request",
-        )),
+    let known = agents.rules.view().tenant(&tenant).map(|known| known.spec.clone()).unwrap_or_default();
+    let rules = known.agent_homes.as_deref().unwrap_or_default();
+    if has_home(&known) && asked.iter().all(|rule| rules.contains(rule)) {
+        return Ok(ack);
     }
+    Err(Problem::new(
+        Code::OutcomeUnknown,
+        "it is unknown whether the agents were assigned to the home; repeat the request",
+    ))
 }
 
 /// Activates or drops pending rules whenever this node leads the control group. Runs until the node
@@ -102,7 +116,7 @@ pub async fn run(agents: Arc<Agents>) {
 /// no pending rules.
 async fn settle(agents: &Agents, by: &Author, tenant: &str) -> Result<Option<ControlAck>, Problem> {
     let view = agents.rules.view();
-    let Some(known) = view.tenant(tenant).filter(|known| known.spec.pending_agent_homes.is_some()) else {
+    let Some(known) = view.tenant(tenant).filter(|known| known.spec.has_pending_homes()) else {
         return Ok(None);
     };
     let result = check(agents, &view, &known.spec).await;
@@ -115,7 +129,7 @@ async fn settle(agents: &Agents, by: &Author, tenant: &str) -> Result<Option<Con
 /// Fails unless every partition of the tenant confirms that the pending rules would not move any of
 /// its agents to another home.
 async fn check(agents: &Agents, view: &ControlView, spec: &TenantSpec) -> Result<(), Problem> {
-    if spec.pending_agent_homes.is_none() {
+    if !spec.has_pending_homes() {
         return Ok(());
     }
     let bootstrapped = agents.topology.now();
@@ -157,6 +171,16 @@ impl CheckHomesRequestV1 {
         let has_applied = replica.machine.lock().ledger.control_revision() >= revision;
         let tenant = agents.rules.view().tenant(&spec.tenant).filter(|_| has_applied).cloned().ok_or_else(again)?;
         let home = &topology.home_of(group).ok_or_else(again)?.spec.name;
+        if spec.pending_home.is_some() {
+            let is_used = is_used(&agents, &replica, tenant.id).await?;
+            return Ok(is_used.then(|| {
+                format!(
+                    "tenant {} cannot change its home, because its agents have past actions or holds in home {home}; \
+                     assign new agents to another home with --agent-home",
+                    spec.tenant
+                )
+            }));
+        }
         let search = || {
             let names = Names::new(agents.clone(), replica.clone());
             let replica = replica.clone();
@@ -189,6 +213,40 @@ impl CheckHomesRequestV1 {
             ),
         }))
     }
+}
+
+/// Returns `true` if the partition has state or audit records of the tenant's agents. The state alone
+/// is not enough, because the ledger deletes idle agents.
+///
+/// # Errors
+/// Returns `not-ready` if the audit log cannot be searched to its end.
+async fn is_used(agents: &Agents, replica: &Arc<PartitionReplica>, tenant: KeyedId) -> Result<bool, Problem> {
+    let unknown = || {
+        let detail = "it is unknown whether the tenant has audit records, because they could not all be searched";
+        Problem::new(Code::NotReady, detail).retry_after_ms(1_000)
+    };
+    let counted = replica.clone();
+    let has_state = move || !counted.machine.lock().ledger.census(tenant).is_empty();
+    if run_blocking(&*agents.env.blocking_pool, has_state).await.ok_or_else(unknown)? {
+        return Ok(true);
+    }
+
+    let clock = &*agents.env.clock;
+    let until = clock.now() + SEARCH_TIMEOUT;
+    let filter = Filter { tenant: Some(tenant), ..Filter::default() };
+    let mut from = None;
+    while clock.now() < until {
+        let search = Search { filter, order: Order::Descending, from, limit: 1, bytes_max: SEARCH_BYTES_MAX };
+        let left = until.saturating_sub(clock.now());
+        let searched = timeout(clock, left, replica.store.search(&agents.reader.index_cache, &search)).await;
+        let Some(Ok(page)) = searched else { break };
+        if page.is_end || !page.hits.is_empty() {
+            return Ok(!page.hits.is_empty());
+        }
+        from = Some(page.reached);
+        clock.sleep(SEARCH_PAUSE).await;
+    }
+    Err(unknown())
 }
 
 /// Returns an agent in `home` that conflicts with the pending rules, preferring an agent whose name

@@ -48,6 +48,8 @@ pub(super) fn tenant(spec: &TenantSpec) -> TenantSpec {
     let spec = spec.clone();
     TenantSpec {
         placement: unless_default(spec.placement),
+        home: spec.pending_home.or(spec.home),
+        pending_home: None,
         agent_homes: spec.pending_agent_homes.or(spec.agent_homes),
         pending_agent_homes: None,
         storage_redaction: unless_default(spec.storage_redaction),

@@ -5,7 +5,8 @@
 //! An agent's home must never change, because the agent's holds and limit counters are stored
 //! there. Rules that are added to an existing tenant are therefore *pending* at first. The
 //! partitions then check whether these rules would change the home of an existing agent. Depending
-//! on the result, the rules are activated or discarded (see [`crate::agents::homes`]).
+//! on the result, the rules are activated or discarded (see [`crate::agents::homes`]). A change of
+//! the tenant's own home takes the same steps.
 
 use nethical_protocol::control::{AgentHome, Placement, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
@@ -33,7 +34,10 @@ pub struct HomeRulesResultV1 {
 /// Fills in a new tenant's home and privacy mode, unless the request specifies them. `asked` is the
 /// node that received the request, and the tenant gets that node's default home. The privacy mode
 /// defaults to the mode of the tenant's home. The control group's leader calls this before it
-/// proposes the command that creates the tenant.
+/// proposes the command that creates or changes the tenant.
+///
+/// Only a request that names a home for an existing tenant gets a `pending_home`. If two requests
+/// create the same tenant concurrently, the second one therefore cannot move it.
 ///
 /// # Errors
 /// Fails if a home does not exist or has no partition yet.
@@ -43,7 +47,9 @@ pub fn complete(
     topology: &Topology,
     asked: NodeId,
 ) -> Result<(), Problem> {
-    if state.stored_tenant(&spec.tenant).is_none() {
+    let exists = state.stored_tenant(&spec.tenant).is_some();
+    spec.pending_home = spec.home.clone().filter(|_| exists);
+    if !exists {
         let near = || {
             // The region's home may have moved to another region.
             topology.default_home(asked).or(topology.home(topology.region(asked))).ok_or_else(|| {
@@ -81,8 +87,8 @@ pub fn check_choice(spec: &TenantSpec, state: &ControlState, topology: &Topology
     if old.is_none() && spec.home.is_none() && topology.homes.len() > 1 {
         let names: Vec<&str> = topology.homes.iter().map(|home| home.spec.name.as_str()).collect();
         return Err(invalid(format!(
-            "a tenant's home determines where its records are stored, and cannot be changed later; choose one of {} \
-             with `nethical tenant put {} --home HOME`",
+            "a tenant's home determines where its records are stored, and is final once an agent has acted; choose \
+             one of {} with `nethical tenant put {} --home HOME`",
             names.join(", "),
             spec.tenant
         )));
@@ -98,12 +104,12 @@ pub fn check_choice(spec: &TenantSpec, state: &ControlState, topology: &Topology
 }
 
 /// Merges the placement and home settings in `spec` with the tenant's `old` settings. Existing
-/// rules are always kept. New rules take effect immediately for a new tenant, and become pending
-/// for an existing tenant.
+/// rules are always kept. The home and new rules take effect immediately for a new tenant, and
+/// become pending for an existing tenant.
 ///
 /// # Errors
 /// Returns `invalid-change` if the settings are invalid or would change an assigned home, and
-/// `not-ready` if different rules are already pending.
+/// `not-ready` if a different change is already pending.
 pub fn merge(spec: &mut TenantSpec, old: Option<&TenantSpec>) -> Result<(), Problem> {
     spec.placement = Some(spec.placement.or_else(|| old?.placement).unwrap_or_default());
     let in_force = old.and_then(|old| old.agent_homes.as_deref()).unwrap_or_default();
@@ -118,25 +124,26 @@ pub fn merge(spec: &mut TenantSpec, old: Option<&TenantSpec>) -> Result<(), Prob
     let changed = Some(rules).filter(|rules| rules != in_force);
     let Some(old) = old else {
         spec.agent_homes = changed;
+        spec.pending_home = None;
         spec.pending_agent_homes = None;
         return Ok(());
     };
-    if spec.home.is_some() && spec.home != old.home {
+    let new_home = spec.home.clone().filter(|home| old.home.as_ref() != Some(home));
+    if new_home.is_some() && new_home != spec.pending_home {
         return Err(invalid(format!(
-            "tenant {} already has the home {}, which cannot be changed",
+            "tenant {} was created concurrently in home {}",
             spec.tenant,
             old.default_home_name()
         )));
     }
-    if changed.is_some() && old.pending_agent_homes.is_some() && changed != old.pending_agent_homes {
-        let detail = format!(
-            "other home assignment rules of tenant {} are still being checked; try again \
-            later",
-            spec.tenant
-        );
+    let is_repeated = new_home == old.pending_home && changed == old.pending_agent_homes;
+    if (new_home.is_some() || changed.is_some()) && old.has_pending_homes() && !is_repeated {
+        let detail =
+            format!("another change to the homes of tenant {} is still being checked; try again later", spec.tenant);
         return Err(Problem::new(Code::NotReady, detail).retry_after_ms(1_000));
     }
     spec.home = old.home.clone();
+    spec.pending_home = new_home.or_else(|| old.pending_home.clone());
     spec.agent_homes = old.agent_homes.clone();
     spec.pending_agent_homes = changed.or_else(|| old.pending_agent_homes.clone());
     Ok(())
@@ -179,9 +186,14 @@ pub(super) fn settle(state: &ControlState, settlement: &HomeRulesResultV1) -> Re
     }
 
     let mut spec = old.spec.clone();
-    let Some(pending) = spec.pending_agent_homes.take() else { return Ok(None) };
+    if !spec.has_pending_homes() {
+        return Ok(None);
+    }
+    let home = spec.pending_home.take();
+    let rules = spec.pending_agent_homes.take();
     if *is_accepted {
-        spec.agent_homes = Some(pending);
+        spec.home = home.or(spec.home);
+        spec.agent_homes = rules.or(spec.agent_homes);
     }
     Ok(Some(EventV1::Tenant { spec, wrapped_key: old.wrapped_key.clone() }))
 }
@@ -275,6 +287,23 @@ mod tests {
             assert_eq!(["a-1", "a-2", "jp-1"].map(|agent| home(&state, agent)), ["pending", "us", "tokyo"]);
             report(&mut state, 2, is_accepted);
             assert_eq!(home(&state, "a-1"), expected);
+        }
+    }
+
+    #[test]
+    fn a_new_home_delays_all_agents_until_it_has_been_checked() {
+        for (is_accepted, expected) in [(true, "eu"), (false, "us")] {
+            let mut state = created(&[("jp-*", "tokyo")]);
+            let racing = TenantSpec { home: Some("eu".into()), ..TenantSpec::named("t") };
+            let moving = TenantSpec { pending_home: racing.home.clone(), ..racing.clone() };
+            let command = |spec| ControlCommandV1::PutTenant { spec, wrapped_key: vec![1] };
+            assert_eq!(submit(&mut state, command(racing)), Err(Code::InvalidChange));
+            assert_eq!(submit(&mut state, command(moving)), Ok(()));
+            assert_eq!(["a", "jp-1"].map(|agent| home(&state, agent)), ["pending"; 2]);
+            assert_eq!(put(&mut state, &[("in-*", "mumbai")]), Err(Code::NotReady));
+
+            report(&mut state, 2, is_accepted);
+            assert_eq!(["a", "jp-1"].map(|agent| home(&state, agent)), [expected, "tokyo"]);
         }
     }
 

@@ -171,7 +171,7 @@ impl ControlView {
         let id = keys.keyed_id("tenant", &spec.tenant);
         let tenant = Arc::new(Tenant { spec: spec.clone(), keys, id });
         self.with_text_search.set_member(id, tenant.text_search());
-        self.with_pending_homes.set_member(spec.tenant.clone(), spec.pending_agent_homes.is_some());
+        self.with_pending_homes.set_member(spec.tenant.clone(), spec.has_pending_homes());
         self.by_id.insert(id, tenant.clone());
         self.by_name.insert(spec.tenant.clone(), tenant);
         Ok(())
@@ -288,7 +288,7 @@ impl ControlView {
         self.with_text_search.keys().copied().collect()
     }
 
-    /// Returns the names of the tenants that have pending home assignment rules.
+    /// Returns the names of the tenants that have a pending home or pending home assignment rules.
     pub fn tenants_with_pending_homes(&self) -> Vec<String> {
         self.with_pending_homes.keys().cloned().collect()
     }

@@ -97,7 +97,8 @@ pub struct PutArgs {
     placement: Option<Placement>,
     /// Home of the tenant's agents, which determines where their actions are decided and stored
     /// (see `nethical cluster home list`). Required for a new tenant if the cluster has several
-    /// homes, except in a development cluster. Cannot be changed later.
+    /// homes, except in a development cluster. Cannot be changed once an agent has acted or is under
+    /// a hold.
     #[arg(long, value_name = "HOME")]
     home: Option<String>,
     /// Assign agents to HOME if their names match PATTERN, in which `*` matches any text. Overrides
@@ -202,6 +203,7 @@ async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
         tier_ages: args.tier_ages,
         time_zone: args.time_zone,
         tool_aliases: args.tool_aliases.map(|pairs| pairs.into_iter().collect()),
+        pending_home: None,
         pending_agent_homes: None,
     };
     let ack = args.endpoint.call(PutTenant { tenant: args.tenant.clone(), body }).await?;

@@ -30,10 +30,14 @@ fn act(cluster: &Cluster, tenant: &str, agent: &str) -> Value {
 fn agents_cannot_be_assigned_another_home_after_they_have_acted_or_been_quarantined() {
     let cluster = &Cluster::start_three_nodes().expect("a cluster");
     let tenant = "growing";
+    // An unused tenant can change its home.
+    assert_eq!(run(cluster, "tenant put growing --home ap-south-1").0, 0);
+    assert_eq!(run(cluster, "tenant put growing --home us-east-1").0, 0);
     assert_eq!(add_rule(cluster, tenant, "eu-*", "eu-west-1").0, 200);
     let us = act(cluster, tenant, "us-1");
     let eu = act(cluster, tenant, "eu-1");
     assert_ne!(us, eu);
+    assert_ne!(run(cluster, "tenant put growing --home ap-south-1").0, 0);
     assert_eq!(run(cluster, "agent quarantine growing held-1 --allow-unmatched").0, 0);
     for (pattern, agent) in [("us-*", "us-1"), ("eu-1*", "eu-1"), ("held-*", "held-1")] {
         let (status, refused) = add_rule(cluster, tenant, pattern, "ap-south-1");

@@ -143,7 +143,7 @@ function HomeField() {
         label="Home"
         name="home"
         options={[["", homes.length > 1 ? "Choose a home" : "Default"], ...homes]}
-        hint="The home determines where the tenant's records are stored. It cannot be changed later."
+        hint="The home determines where the tenant's records are stored. It is final once an agent has acted."
       />
       <Failure error={error} />
     </>
