@@ -388,6 +388,40 @@ impl ControlView {
         facts.collect()
     }
 
+    /// Returns one control update for each current item that partitions store, starting with the
+    /// tenants. Items that are identified by a revision are paired with it, and the others with the
+    /// view's revision.
+    pub fn current_facts(&self) -> Vec<(ControlRevision, ControlFact)> {
+        let latest = self.revision();
+        let mut events = Vec::new();
+        for tenant in self.tenants() {
+            events.push((latest, EventV1::Tenant { spec: tenant.spec.clone(), wrapped_key: Vec::new() }));
+        }
+        for (number, spec) in self.limits() {
+            events.push((latest, EventV1::Limit { number, spec: LimitSpec::clone(spec) }));
+        }
+        for spec in self.quarantine().iter() {
+            events.push((latest, EventV1::Quarantine(spec.clone())));
+        }
+        if let Some(change) = self.store().changes().last() {
+            events.push((change.revision, EventV1::PolicyActivated { digest: change.active }));
+        }
+        for (id, held) in self.config.holds.all() {
+            events.push((id, EventV1::Hold { spec: held.spec.clone(), until_ns: held.until_ns }));
+        }
+        for (id, (hold, lifted)) in self.legal_holds() {
+            if lifted.is_none() {
+                events.push((*id, EventV1::LegalHold(hold.clone())));
+            }
+        }
+
+        let facts = events.into_iter().filter_map(|(revision, event)| {
+            let fact = self.fact_of(&RevisedEventV1 { revision, by: String::new(), at_ns: 0, event })?;
+            Some((revision, fact))
+        });
+        facts.collect()
+    }
+
     /// Returns all keyed ids by which the tenant's limits and holds can match the tool `name`,
     /// including the ids of its aliases.
     pub fn tool(&self, tenant: &Tenant, name: &str) -> ToolMatcher {

@@ -74,6 +74,20 @@ pub(super) async fn stage<Q: RpcRequest<Response = PageResponseV1>>(
     }
 }
 
+/// Like [`stage`], but for a copy that this node has encoded itself.
+pub(super) async fn stage_local(
+    replica: &PartitionReplica,
+    leader_state: &LeaderState,
+    copy: &[u8],
+) -> Result<(), Problem> {
+    let mut offset: u64 = 0;
+    for bytes in copy.chunks(page_bytes().div_ceil(COMMANDS_PER_PAGE).max(1)) {
+        apply(replica, leader_state, TransferV1::Page { offset, bytes: bytes.to_vec() }).await?;
+        offset += bytes.len() as u64;
+    }
+    Ok(())
+}
+
 /// Proposes a transfer step and waits for it to be applied. Fails unless the step took effect.
 pub(super) async fn apply(
     replica: &PartitionReplica,

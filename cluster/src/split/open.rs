@@ -5,6 +5,9 @@
 //! After copying, the new partition must apply all control events that are newer than its copy.
 //! These events are still available, because compaction drops only events that every running
 //! partition has applied. Once the new partition has been added, compaction waits for it too.
+//!
+//! If all other partitions have been lost or deleted, the new partition derives its control state from
+//! this node's view of the configuration instead.
 
 use std::sync::Arc;
 
@@ -12,6 +15,7 @@ use bytes::Bytes;
 
 use nethical_env::run_blocking;
 use nethical_ledger::command::TransferV1;
+use nethical_ledger::ledger::Ledger;
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;
@@ -59,6 +63,14 @@ async fn stage_rules(
     topology: &Topology,
 ) -> Result<(), Problem> {
     let reader = replica.group.id();
+    let view = splits.control.rules.view();
+    if view.topology().is_some_and(|known| is_first_partition(known, reader)) {
+        let encode = move || Ledger::rules_from(view.revision(), &view.current_facts()).to_bytes().ok();
+        let rules = run_blocking(&*splits.env.blocking_pool, encode).await.flatten();
+        let rules = rules.ok_or_else(|| retry_later_error("failed to encode the cluster's configuration"))?;
+        return copy::stage_local(replica, leader_state, &rules).await;
+    }
+
     let sources: Vec<GroupId> = topology.partitions().collect();
     for group in sources {
         let request = move |offset| RulesCopyRequestV1 { group, reader, offset };
@@ -67,6 +79,13 @@ async fn stage_rules(
         }
     }
     Err(retry_later_error("no running partition provided a copy of the cluster's configuration"))
+}
+
+/// Returns `true` if no partition is open, and `group` is the oldest one that is being set up. The
+/// others wait and copy its control state, so that all partitions agree on the counters of limits.
+fn is_first_partition(topology: &Topology, group: GroupId) -> bool {
+    let oldest = topology.groups.iter().map(|placement| placement.group).find(|group| group.is_partition());
+    topology.partitions().next().is_none() && oldest == Some(group)
 }
 
 impl RulesCopyRequestV1 {

@@ -21,6 +21,21 @@ use crate::outcome::OutcomeV1;
 const EARLY_NS: u64 = 1_500_000_000;
 
 impl Ledger {
+    /// Builds the control state at `revision` from one update for each current item, in the form that
+    /// [`Ledger::rules`] returns. A tenant must precede its limits.
+    ///
+    /// The result identifies the counters of limits differently from a ledger that has applied their
+    /// history, so the two cannot exchange leases. Use it only if the cluster has no other partition.
+    pub fn rules_from(revision: ControlRevision, facts: &[(ControlRevision, ControlFact)]) -> Self {
+        let mut ledger = Self::new(GroupId::FIRST_PARTITION);
+        for (since, fact) in facts {
+            ledger.apply_fact(*since, fact);
+        }
+        ledger.control_rev = revision;
+        ledger.patterns_rev = revision;
+        ledger.rules()
+    }
+
     pub(super) fn apply_control(&mut self, control: &ApplyControlV1) -> OutcomeV1 {
         let current = self.control_rev;
         if control.to_rev <= current || control.from_rev > current || !is_consecutive(control) {

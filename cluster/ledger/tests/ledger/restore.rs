@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use nethical_ledger::command::{DecideV1, HeaderV1, TransferV1};
 use nethical_ledger::ledger::{EraOpened, Ledger, reconcile_leases, reconcile_slots};
 use nethical_ledger::outcome::OutcomeV1;
-use nethical_protocol::control::{ControlFact, LimitKind, Placement};
+use nethical_protocol::control::{ControlFact, LimitKind, Placement, TenantFact};
 use nethical_protocol::decision::{AgentStatus, Verdict};
-use nethical_protocol::ids::GroupId;
+use nethical_protocol::ids::{ControlRevision, GroupId};
 use nethical_protocol::limits::SLOTS;
 use nethical_protocol::settings::quarantine::HoldEffect;
 
-use crate::bench::{Bench, SECOND_NS, actor, limit, request};
+use crate::bench::{Bench, SECOND_NS, actor, id, limit, request};
 use crate::dry_run::{fetch, ready};
 use crate::handoff::{begin, sibling, slot};
 use crate::transfer::step;
@@ -169,4 +169,21 @@ fn a_hold_from_after_a_restore_point_is_placed_again_with_its_expiry() {
         bench.ledger.held_agents().map(|(agent, hold, _)| (agent, hold.until_ns)).collect()
     };
     assert_eq!(expiries(&restored), expiries(&newest));
+}
+
+#[test]
+fn a_control_state_that_is_built_from_the_current_items_enforces_them() {
+    let revision = ControlRevision(900);
+    let facts = [
+        (revision, ControlFact::Tenant(TenantFact { tenant: id("t"), placement: Placement::Single })),
+        (revision, ControlFact::Limit(limit(1, "requests", LimitKind::Lifetime { cap: 1 }))),
+        (ControlRevision(7), ControlFact::Policy { digest: [1; 32] }),
+    ];
+    let encoded = Ledger::rules_from(revision, &facts).to_bytes().expect("encoded");
+    let mut bench = Bench::empty(Ledger::new(9));
+    bench.ledger.copy_rules(&Ledger::from_bytes(&encoded).expect("decoded"));
+
+    assert_eq!(bench.ledger.control_revision(), revision);
+    assert_eq!(bench.decide(bench.decision("a")).verdict, Verdict::Allow);
+    assert_ne!(bench.decide(bench.decision("a")).verdict, Verdict::Allow);
 }
