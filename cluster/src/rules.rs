@@ -54,6 +54,7 @@ pub mod erasures;
 mod facts;
 pub mod grants;
 pub mod holds;
+pub mod home_users;
 pub mod homes;
 pub mod key_records;
 pub mod legal_holds;

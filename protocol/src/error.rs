@@ -205,6 +205,9 @@ codes! {
     /// The action specifies a cost, but the caller's role may not report costs.
     CostRequiresGateway = "cost-requires-gateway", Refused, 403,
         "Omit `cost`, or use an API key with the gateway role.";
+    /// The request needs a partition that was lost when a majority of its nodes was forgotten.
+    PartitionLost = "partition-lost", Refused, 409,
+        "Retrying will not help: run `nethical status`, which describes how to recover.";
 }
 
 impl std::fmt::Display for Code {

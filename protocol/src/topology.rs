@@ -18,7 +18,8 @@
 //! Wiped:   a former node has deleted its log, segments and keys
 //! ```
 //!
-//! Administrators can also request changes. The [`orders`] module validates these requests.
+//! Administrators can also request changes. The [`orders`] module validates these requests. The
+//! [`removal`] module handles lost partitions and deleted homes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,6 +32,7 @@ use crate::probe;
 use crate::ring::RingNode;
 use crate::version::{ClusterVersion, Release};
 use home::{Handoff, HandoffDecision, Home, HomeSpec, check_place_name};
+use removal::{FormerHome, RemovedPartition};
 use restore::Restore;
 
 mod diversity;
@@ -38,6 +40,7 @@ pub mod home;
 pub mod orders;
 pub mod plan;
 pub mod presets;
+pub mod removal;
 pub mod restore;
 pub mod survival;
 
@@ -166,6 +169,10 @@ pub struct Placement {
     /// Nodes that should no longer host a replica, but may still store the partition's data or
     /// encryption keys.
     pub former: Vec<NodeId>,
+    /// The earlier sets of desired nodes, starting with the one that was last settled. Any of them may
+    /// still be the Raft voters. Empty while the placement is settled.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier: Vec<Vec<NodeId>>,
     /// Number of placement changes that added new nodes. See [`INCARNATIONS_PER_PLACEMENT`].
     pub moves: u16,
     /// True if an administrator chose these nodes. Automatic balancing does not move the replicas
@@ -178,7 +185,8 @@ impl Placement {
     pub fn new(group: GroupId, home: &str, wanted: Vec<NodeId>) -> Self {
         let home = home.to_owned();
         let former = Vec::new();
-        Self { group, home, is_open: false, wanted, is_settled: false, former, moves: 0, is_pinned: false }
+        let earlier = Vec::new();
+        Self { group, home, is_open: false, wanted, is_settled: false, former, earlier, moves: 0, is_pinned: false }
     }
 
     /// Returns all nodes that may store the partition's data or keys, starting with the desired
@@ -225,8 +233,14 @@ pub struct Topology {
     /// Node replacements, each as a pair of the departing node and the node that takes over its
     /// replicas.
     pub heirs: Vec<(NodeId, NodeId)>,
-    /// The homes, in order of creation. Homes are never removed.
+    /// The homes, in order of their creation or latest reset.
     pub homes: Vec<Home>,
+    /// The homes that have been reset or deleted, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub former_homes: BTreeMap<String, FormerHome>,
+    /// The partitions that are lost, and the deleted partitions of which a copy may remain.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed: Vec<RemovedPartition>,
     /// The id for the next new partition. Ids are never reused.
     pub next_group: GroupId,
     /// The measured round-trip times between regions.
@@ -280,7 +294,8 @@ pub enum Change {
         /// The confirmed Raft members.
         nodes: Vec<NodeId>,
     },
-    /// Records that a former node has deleted all of its data for a partition.
+    /// Records that a former node, or a node of a removed partition, has deleted all of its data for
+    /// the partition.
     Wiped {
         /// The partition's id.
         group: GroupId,
@@ -391,6 +406,28 @@ pub enum Change {
     },
     /// Raises the cluster version by one. Every member must support the new version.
     Finalized(ClusterVersion),
+    /// Removes a partition that has no quorum without a node that is about to be forgotten.
+    PartitionLost {
+        /// The partition's id.
+        group: GroupId,
+        /// The node that is being forgotten.
+        node: NodeId,
+    },
+    /// Replaces all partitions of a home that has a lost partition and no tenants.
+    HomeReset {
+        /// Name of the home.
+        name: String,
+    },
+    /// Removes a home that has no tenants, together with its partitions.
+    HomeDeleted {
+        /// Name of the home.
+        name: String,
+    },
+    /// Records that the backup has no objects of a removed partition.
+    BackupDeleted {
+        /// The partition's id.
+        group: GroupId,
+    },
 }
 
 impl Topology {
@@ -422,6 +459,7 @@ impl Topology {
     /// Returns `true` if the node may store data or keys of any partition.
     fn holds_data(&self, node: NodeId) -> bool {
         self.groups.iter().flat_map(Placement::holders).any(|holder| holder == node)
+            || self.removed.iter().any(|removed| removed.holders.contains(&node))
     }
 
     /// Returns the number of partitions whose new voters have not been confirmed yet.
@@ -518,7 +556,10 @@ impl Topology {
                     placement.wanted
                 )),
             },
-            Change::Wiped { group, node } => Ok(self.expect_placement(*group)?.former.contains(node)),
+            Change::Wiped { group, node } => match self.removed_partition(*group) {
+                Some(removed) => Ok(removed.holders.contains(node)),
+                None => Ok(self.expect_placement(*group)?.former.contains(node)),
+            },
             Change::Pinned { group, wanted } => self.check_pinned(self.expect_placement(*group)?, wanted),
             Change::Unpinned { group } => Ok(self.expect_placement(*group)?.is_pinned),
             Change::Replaced { node, with } => self.check_replaced(*node, *with),
@@ -561,6 +602,12 @@ impl Topology {
                 Ok(self.expect_member(*node)?.revocation_extension_s != *extension_s)
             }
             Change::Finalized(version) => self.check_finalized(*version),
+            Change::PartitionLost { group, node } => self.check_partition_lost(*group, *node),
+            Change::HomeReset { name } => Ok(!self.lost_in(name).is_empty()),
+            Change::HomeDeleted { name } => self.check_home_deleted(name),
+            Change::BackupDeleted { group } => {
+                Ok(self.removed_partition(*group).is_some_and(|removed| removed.in_backup))
+            }
         }
     }
 
@@ -621,7 +668,8 @@ impl Topology {
                 let present = self.active().map(|member| member.node).collect();
                 self.check_drain(node, &present).map(|()| true)
             }
-            (Up | Draining, Leaving | Lost) => self.check_leave(node).map(|()| true),
+            (Up | Draining, Leaving) => self.check_leave(node).map(|()| true),
+            (Up | Draining | Leaving, Lost) => self.check_forget(node).map(|()| true),
             // Ignore a request to drain a leaving node. The node is already transferring its
             // partitions, and changing its state to `Draining` would cancel its removal.
             (Leaving, Draining) => Ok(false),
@@ -631,7 +679,7 @@ impl Topology {
             (Leaving | Lost, Left) if self.holds_data(node) => {
                 Err(format!("node {node} cannot leave the cluster yet, because it still holds data"))
             }
-            (Leaving, Lost) | (Draining | Leaving, Up) | (Joining | Leaving | Lost, Left) => Ok(true),
+            (Draining | Leaving, Up) | (Joining | Leaving | Lost, Left) => Ok(true),
             _ => Err(format!("the state of node {node} is `{}`, and cannot become `{}`", now.as_str(), state.as_str())),
         }
     }
@@ -664,9 +712,10 @@ impl Topology {
                 self.with_placement(*group, |placement| placement.place(wanted));
                 self.prune_lost();
             }
-            Change::Settled { group, .. } => self.with_placement(*group, |placement| placement.is_settled = true),
+            Change::Settled { group, .. } => self.with_placement(*group, Placement::settle),
             Change::Wiped { group, node } => {
                 self.with_placement(*group, |placement| placement.former.retain(|former| former != node));
+                self.with_removed(*group, |removed| removed.holders.retain(|holder| holder != node));
             }
             Change::Pinned { group, wanted } => {
                 self.with_placement(*group, |placement| {
@@ -715,7 +764,12 @@ impl Topology {
                 self.with_member(*node, |member| member.revocation_extension_s = *extension_s);
             }
             Change::Finalized(version) => self.version = *version,
+            Change::PartitionLost { group, .. } => self.lose_partition(*group),
+            Change::HomeReset { name } => self.reset_home(name),
+            Change::HomeDeleted { name } => drop(self.delete_home(name)),
+            Change::BackupDeleted { group } => self.with_removed(*group, |removed| removed.in_backup = false),
         }
+        self.removed.retain(|removed| removed.is_lost || removed.has_copies());
     }
 
     /// Records a member's addresses. If the node was joining, this completes its join and allows
@@ -728,7 +782,7 @@ impl Topology {
         }
     }
 
-    /// Removes nodes whose disks are destroyed from every partition's list of former nodes.
+    /// Removes nodes whose disks are destroyed from the nodes that have yet to delete a replica.
     fn prune_lost(&mut self) {
         let is_lost = |member: &&Member| {
             member.state == MemberState::Lost
@@ -737,6 +791,9 @@ impl Topology {
         let lost: Vec<NodeId> = self.members.iter().filter(is_lost).map(|member| member.node).collect();
         for placement in &mut self.groups {
             placement.former.retain(|node| !lost.contains(node));
+        }
+        for removed in &mut self.removed {
+            removed.holders.retain(|node| !lost.contains(node));
         }
     }
 
@@ -750,8 +807,16 @@ impl Topology {
 }
 
 impl Placement {
+    fn settle(&mut self) {
+        self.is_settled = true;
+        self.earlier.clear();
+    }
+
     fn place(&mut self, wanted: &[NodeId]) {
         if !self.has_exactly(wanted) {
+            if !self.earlier.contains(&self.wanted) {
+                self.earlier.push(self.wanted.clone());
+            }
             self.is_settled = false;
             self.is_pinned = false;
             self.moves = self.moves.saturating_add(u16::from(wanted.iter().any(|node| !self.wanted.contains(node))));

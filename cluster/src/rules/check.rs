@@ -16,7 +16,7 @@ use super::{ControlState, EventV1, check_name, check_tenant, invalid};
 use crate::rules::authors::Item;
 use crate::rules::holds::HeldScope;
 use crate::rules::tools::{TOOL_ALIASES_MAX, alias_target, is_pattern};
-use crate::rules::{homes, tools};
+use crate::rules::{home_users, homes, tools};
 
 pub(super) mod ending;
 pub(super) mod limit;
@@ -61,6 +61,7 @@ pub(super) fn put_tenant(
     spec.retention.map_or(Ok(()), |retention| retention.check())?;
     spec.tier_ages.map_or(Ok(()), |ages| ages.check())?;
     let last = state.stored_tenant(&spec.tenant).map(|old| (&old.spec, &old.wrapped_key));
+    home_users::check_new_homes(state, &spec)?;
     homes::merge(&mut spec, last.map(|(old, _)| old))?;
     match last {
         Some((old, _)) if old.placement != spec.placement => Err(invalid(format!(

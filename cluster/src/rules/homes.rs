@@ -66,10 +66,7 @@ pub fn complete(
         if topology.expect_home(name).map_err(invalid)?.slots.is_empty() {
             return Err(Problem::new(
                 Code::NotReady,
-                format!(
-                    "home {name} is being set up; try again \
-                later"
-                ),
+                format!("home {name} has no partition yet; try again later, and add a node if its residency has none"),
             )
             .retry_after_ms(1_000));
         }

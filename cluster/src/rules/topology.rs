@@ -9,6 +9,7 @@ use nethical_protocol::time::rfc3339;
 use nethical_protocol::topology::home::{Handoff, HomeSpec};
 use nethical_protocol::topology::{Change, Topology};
 
+use super::home_users::HomeUsers;
 use super::{ControlState, EventV1, invalid};
 
 /// A change to the topology.
@@ -61,6 +62,10 @@ impl TopologyChangeV1 {
                 format!("node {node} extends the revocation bound by {extension_s} s")
             }
             Change::Finalized(version) => format!("upgrade to cluster version {version} finalized"),
+            Change::PartitionLost { group, node } => format!("partition {group} lost with node {node}"),
+            Change::HomeReset { name } => format!("unused home {name} reset after the loss of a partition"),
+            Change::HomeDeleted { name } => format!("home {name} deleted"),
+            Change::BackupDeleted { group } => format!("removed partition {group} is not in the backup"),
             Change::Restored(topology) => {
                 let wrong_ns = topology.restores.last().and_then(|restore| restore.rewound_from_ns);
                 let remark = wrong_ns.map(|at_ns| format!(", with log time set back from {}", rfc3339(at_ns)));
@@ -80,6 +85,9 @@ pub(super) fn event_of(state: &ControlState, request: &TopologyChangeV1) -> Resu
     let empty = Topology::default();
     let topology = known.or(bootstrapped.as_ref()).unwrap_or(&empty);
     let is_new = topology.check(&request.change).map_err(invalid)?;
+    if is_new && let Change::HomeReset { name } | Change::HomeDeleted { name } = &request.change {
+        HomeUsers::of(state, topology, name).check_none(name)?;
+    }
     let change = request.change.clone();
     Ok(is_new.then_some(EventV1::Topology(TopologyChangeV1 { bootstrapped, change })))
 }

@@ -196,7 +196,7 @@ impl TopologyWatch {
         self.bootstrap_record().is_some_and(|record| record.topology.placement(group).is_none())
     }
 
-    /// Returns `true` if the partition was abandoned before its setup had finished.
+    /// Returns `true` if the partition was abandoned during its setup, lost or deleted.
     pub fn was_dropped(&self, group: GroupId) -> bool {
         let topology = self.now();
         group.is_partition() && group < topology.next_group && topology.placement(group).is_none()

@@ -6,7 +6,7 @@
 //! When a group has finished moving to other nodes, its local data is deleted and the deletion is
 //! reported to the control group. Until that report, this node may still have the group's
 //! encryption keys, so it still takes part in erasing the group's records. A partition that was
-//! abandoned during its setup is deleted too.
+//! abandoned during its setup is deleted too, and so is one that was lost or whose home was deleted.
 
 use std::io;
 use std::sync::Arc;
@@ -57,9 +57,11 @@ impl Starter {
         let own = self.handles.options.node;
         let topology = self.assignments.lock().topology.clone();
         let held = topology.groups.iter().filter(|placement| placement.holders().any(|node| node == own));
+        let removed = topology.removed.iter().filter(|removed| removed.holders.contains(&own));
+        let listed = held.map(|placement| placement.group).chain(removed.map(|removed| removed.group));
 
         let mut actors = self.actors.lock();
-        for group in held.map(|placement| placement.group).chain(known.iter().copied()) {
+        for group in listed.chain(known.iter().copied()) {
             actors.entry(group).or_insert_with(|| Handle::spawn(self, group));
         }
         actors.values().for_each(Handle::wake);

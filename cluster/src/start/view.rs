@@ -21,6 +21,9 @@ pub(super) struct Assignments {
 impl Assignments {
     fn of(&self, group: GroupId, own: NodeId) -> Assignment {
         let Some(placement) = self.topology.placement(group) else {
+            if self.topology.removed_partition(group).is_some_and(|removed| removed.holders.contains(&own)) {
+                return Assignment::Released;
+            }
             let was_dropped = group.is_partition() && group < self.topology.next_group;
             return if was_dropped { Assignment::Dropped } else { Assignment::Unlisted };
         };

@@ -255,7 +255,7 @@ impl Topology {
             self.end_handoff(handoff.id, &handoff.slots);
         }
         for at in 0..self.groups.len() {
-            self.groups[at].is_settled = true;
+            self.groups[at].settle();
             self.groups[at].former.clear();
             if !self.groups[at].is_open {
                 self.open_partition(self.groups[at].group);

@@ -223,7 +223,7 @@ impl Topology {
     /// Returns the next step in growing a home. The step either migrates hash slots to a partition
     /// that has too few, or adds a partition for a node that does not lead one yet.
     fn grown(&self, present: &BTreeSet<NodeId>, takers: &BTreeSet<NodeId>) -> Option<Change> {
-        let mut growing = self.homes.iter().filter(|home| home.grows);
+        let mut growing = self.homes.iter().filter(|home| home.grows && self.lost_in(&home.spec.name).is_empty());
         growing.find_map(|home| self.handoff(home, present).or_else(|| self.added(&home.spec, takers)))
     }
 

@@ -174,6 +174,9 @@ impl Topology {
             next.bootstrap_groups(&placement.home, 1);
         }
         next.balance_at_once();
+        next.former_homes.clone_from(&self.former_homes);
+        next.removed.clone_from(&self.removed);
+        next.removed.iter_mut().for_each(|removed| removed.holders.clear());
         next.epoch = self.epoch + 1;
         next.version = self.version;
         next.next_group = self.next_group;

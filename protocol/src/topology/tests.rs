@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use super::*;
 
 mod homes;
+mod removal;
 
 /// An empty set of nodes with full disks.
 const NONE: &BTreeSet<NodeId> = &BTreeSet::new();
