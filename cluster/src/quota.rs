@@ -153,6 +153,7 @@ pub async fn settle(
     owner: Option<String>,
 ) -> Result<Settlement, Problem> {
     let group = decision.log.group;
+    quota.topology.now().check_not_lost(group)?;
     if !quota.topology.has_partition(group) {
         return Err(Problem::new(Code::NotFound, format!("there is no decision {decision}")));
     }

@@ -54,14 +54,17 @@ pub struct VisiblePartitions {
     pub partitions: Vec<GroupId>,
     /// The homes whose partitions this node may not query.
     pub elsewhere: Vec<RemoteHome>,
+    /// The partitions that no node can query, because they are lost.
+    pub lost: Vec<GroupId>,
 }
 
 impl VisiblePartitions {
     /// Returns the sorted list of partitions that are missing from a response: the unresponsive
-    /// partitions in `silent`, plus the partitions that data residency does not allow this node to
-    /// query.
+    /// partitions in `silent`, the lost partitions, and the partitions that data residency does not
+    /// allow this node to query.
     pub fn missing(&self, mut silent: Vec<u32>) -> Vec<u32> {
         silent.extend(self.elsewhere.iter().flat_map(|home| &home.partitions));
+        silent.extend(self.lost.iter().map(|group| group.0));
         silent.sort_unstable();
         silent
     }
@@ -182,6 +185,7 @@ impl Residency {
         let named = home.map(|name| self.topology.expect_home(name)).transpose();
         let named = named.map_err(|why| Problem::new(Code::MalformedRequest, why))?;
         for home in homes.into_iter().filter(|home| named.is_none_or(|named| named.spec.name == home.spec.name)) {
+            reach.lost.extend(self.topology.lost_in(&home.spec.name));
             let partitions = self.topology.partitions_of(&home.spec.name);
             if self.may_read(home) {
                 reach.partitions.extend(partitions);

@@ -232,6 +232,7 @@ impl Decider {
             let located = is_ready.clone().and_then(|()| match view.tenant(&action.tenant) {
                 Some(tenant) => {
                     let group = topology.partition_of_agent(&tenant.spec, &action.agent).ok_or_else(unknown_home)?;
+                    topology.check_not_lost(group)?;
                     residency.check_actions(&tenant.spec, group).map(|()| Some(group))
                 }
                 None => may_appear(&action.tenant).map(|()| None),

@@ -134,6 +134,7 @@ async fn check(agents: &Agents, view: &ControlView, spec: &TenantSpec) -> Result
     }
     let bootstrapped = agents.topology.now();
     let topology = view.topology().unwrap_or(&bootstrapped);
+    topology.check_none_lost(spec.homes())?;
     let is_steady = |name: &&str| topology.home(name).is_some_and(|home| home.handoff.is_none());
     if let Some(home) = spec.homes().into_iter().find(|name| !is_steady(name)) {
         let detail = format!("agents of home {home} are moving between its partitions; try again later");

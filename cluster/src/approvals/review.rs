@@ -258,6 +258,7 @@ pub(super) fn grantable(approvals: &Approvals, body: &BodyV1, user: KeyedId) -> 
 }
 
 fn check_group(approvals: &Approvals, id: DecisionId) -> Result<(), Problem> {
+    approvals.topology.now().check_not_lost(id.log.group)?;
     match approvals.topology.has_partition(id.log.group) {
         true => Ok(()),
         false => Err(leader::approval_not_found(id)),

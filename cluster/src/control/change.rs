@@ -319,8 +319,10 @@ fn unconfirmed(client: &ControlClient, control: &ControlReplica, revision: u64) 
     let term = control.group.leadership().borrow().term;
     let now = client.env.clock.now();
     let topology = topology_of(client, control);
+    // A forgotten node may only be cut off, and then leads its partitions until the revocation bound.
+    let partitions = topology.partitions().chain(topology.lost_partitions().map(|lost| lost.group));
     AwaitingV1 {
-        partitions: client.heard.awaiting(term, revision, &topology, now),
+        partitions: client.heard.awaiting(term, revision, partitions, &topology, now),
         nodes: client.heard.awaiting_nodes(term, revision, &topology, now),
     }
 }
@@ -494,6 +496,18 @@ mod tests {
 
         topology.fold(&Change::Became { node: NodeId(2), state: MemberState::Lost });
         assert!(heard.awaiting_nodes(7, 5, &topology, at(7)).is_empty());
+    }
+
+    #[test]
+    fn a_new_leader_waits_for_a_lost_partition_only_until_the_revocation_bound_after_its_loss() {
+        let topology = Topology::default();
+        let heard = PartitionProgress::default();
+        let at = Duration::from_secs;
+        let awaiting = |now| heard.awaiting(7, 5, [GroupId(2), GroupId(3)].into_iter(), &topology, now);
+        heard.note_lost(std::iter::once(GroupId(3)), at(95));
+        heard.note_lost(std::iter::once(GroupId(3)), at(99));
+        assert_eq!(awaiting(at(100)), [2, 3]);
+        assert_eq!(awaiting(at(107)), [2]);
     }
 
     #[test]

@@ -29,6 +29,7 @@ pub async fn run(client: Arc<ControlClient>) {
     loop {
         clock.tick(CHECK_EVERY).await;
         client.pages.drop_idle(clock.now());
+        client.heard.note_lost(client.topology.now().lost_partitions().map(|lost| lost.group), clock.now());
         // The set of partitions is not known for certain until the bootstrap record is available.
         let Some(control) =
             local_control_leader(&client.replicas).filter(|_| client.topology.bootstrap_record().is_some())

@@ -64,6 +64,8 @@ pub(crate) fn lines(note: &str) -> usize {
 #[derive(Default)]
 pub struct PartitionProgress {
     reports: Mutex<ProgressReports>,
+    /// The monotonic time at which this node learned of the loss of each partition.
+    lost_since: Mutex<BTreeMap<GroupId, Duration>>,
     pub(crate) changed: Notify,
 }
 
@@ -114,6 +116,14 @@ impl PartitionProgress {
         self.changed.notify_waiters();
     }
 
+    /// Records the partitions that are known to be lost. Every node calls this, so that a new leader
+    /// does not wait for a partition that was lost long ago.
+    pub(crate) fn note_lost(&self, lost: impl Iterator<Item = GroupId>, now: Duration) {
+        let mut since = self.lost_since.lock();
+        let updated = lost.map(|group| (group, since.get(&group).copied().unwrap_or(now))).collect();
+        *since = updated;
+    }
+
     /// Returns the highest revision that all of `partitions` have reported as applied. An
     /// unreachable partition keeps the result from advancing. Reports from any term are valid,
     /// because an applied revision stays committed.
@@ -131,17 +141,27 @@ impl PartitionProgress {
 
     /// Returns the partitions that have not applied `revision`. Partitions that have been out of
     /// contact for longer than the revocation bound are excluded, because their leaders have
-    /// stopped making decisions by then.
-    pub(crate) fn awaiting(&self, term: u64, revision: u64, topology: &Topology, now: Duration) -> Vec<u32> {
+    /// stopped making decisions by then. A lost partition has had no contact since its loss.
+    pub(crate) fn awaiting(
+        &self,
+        term: u64,
+        revision: u64,
+        partitions: impl Iterator<Item = GroupId>,
+        topology: &Topology,
+        now: Duration,
+    ) -> Vec<u32> {
         let mut held = self.reports.lock();
         held.enter(term, now);
+        let lost_since = self.lost_since.lock();
+        let report = |group: &GroupId| {
+            held.applied.get(group).copied().or_else(|| lost_since.get(group).map(|since| (0, held.since.min(*since))))
+        };
         let bound = |group: GroupId| {
             let holders = topology.placement(group).into_iter().flat_map(|placement| placement.holders());
             let extension = topology.revocation_extension(holders);
             revocation_bound() + if probe::planted("revocation-extension-ignored") { Duration::ZERO } else { extension }
         };
-        let open =
-            topology.partitions().filter(|group| held.is_open(held.applied.get(group), revision, bound(*group), now));
+        let open = partitions.filter(|group| held.is_open(report(group).as_ref(), revision, bound(*group), now));
         open.map(|group| group.0).collect()
     }
 

@@ -275,7 +275,10 @@ async fn grant(
     let rest = first.rest_of(&request);
     let freed = join_all(first.others.iter().map(|child| freed_by(quota, replica, leader_state, *child, rest))).await;
     // If a recall fails and the child has no quorum, its units count as spent, because it cannot return them.
-    let is_lost = |child| quota.replicas.rpc.lacks_quorum(GroupId(child)) && !probe::planted("lost-child-is-awaited");
+    let is_lost = |child| {
+        let is_gone = quota.replicas.rpc.lacks_quorum(GroupId(child)) || quota.topology.was_dropped(GroupId(child));
+        is_gone && !probe::planted("lost-child-is-awaited")
+    };
     let everybody = first.others.iter().zip(&freed).all(|(child, freed)| freed.is_some() || is_lost(*child));
     let came_back = freed.iter().flatten().any(|noted| noted.freed > 0);
     // The children reported their current usage when they responded to the recalls, so this total
@@ -312,6 +315,9 @@ async fn freed_by(
     request: LeaseDemandV1,
 ) -> Option<LeaseResponse> {
     let recall = RecallRequestV1 { group: GroupId(child), lease: request.lease };
+    if quota.topology.was_dropped(recall.group) {
+        return None;
+    }
     let counters = call_leader(&quota.replicas, recall.group, &recall, RECALL_TIMEOUT).await.ok()?;
     let need = 0;
     let waiting = 0;

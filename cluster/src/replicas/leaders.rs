@@ -50,11 +50,13 @@ enum Access {
 /// Returns the partition of an agent.
 ///
 /// # Errors
-/// Fails if the tenant does not exist, if the agent's home is not known yet, or if data residency
-/// does not allow the agent's data in this node's region.
+/// Fails if the tenant does not exist, if the agent's home is not known yet, if its partition is lost,
+/// or if data residency does not allow the agent's data in this node's region.
 pub fn group_of_agent(replicas: &LocalReplicas, tenant: &str, agent: &str) -> Result<GroupId, Problem> {
     let tenant = replicas.rules.tenant(tenant)?;
-    let group = replicas.topology.now().partition_of_agent(&tenant.spec, agent).ok_or_else(unknown_home)?;
+    let topology = replicas.topology.now();
+    let group = topology.partition_of_agent(&tenant.spec, agent).ok_or_else(unknown_home)?;
+    topology.check_not_lost(group)?;
     replicas.residency().check_partition(group).map(|()| group)
 }
 
@@ -206,6 +208,7 @@ pub(crate) async fn confirmed_leader(replicas: &LocalReplicas) -> Result<Control
 /// # Errors
 /// - The error that the leader returned.
 /// - `no-quorum` if no leader responded in time. The request may still have been processed.
+/// - `partition-lost` if the partition is lost.
 /// - `residency-redirect` if the request involves data that must stay in certain regions, and this
 ///   node is in another region.
 pub async fn call_leader<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
@@ -275,6 +278,7 @@ async fn call_leader_of<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     let own = replicas.options.node;
     let until = clock.now() + max_wait;
     let mut group: GroupId = group_of()?;
+    replicas.topology.now().check_not_lost(group)?;
     let mut hint: Option<NodeId> = None;
     // Checking data residency once is enough. An agent only moves between partitions of the same
     // home, and those partitions have the same permitted regions.

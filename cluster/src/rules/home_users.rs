@@ -102,13 +102,14 @@ pub(super) fn check_new_homes(config: &Config, spec: &TenantSpec) -> Result<(), 
         if topology.was_home_deleted(home) {
             return Err(invalid(format!("home {home} was deleted")));
         }
-        topology.lost_in(home).into_iter().try_for_each(|group| topology.check_not_lost(group))?;
+        topology.check_none_lost([home])?;
     }
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
+    use nethical_protocol::control::Author;
     use nethical_protocol::error::Code;
     use nethical_protocol::ids::{KeyedId, NodeId};
     use nethical_protocol::ring::RingNode;
@@ -122,7 +123,7 @@ mod tests {
     use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1, ControlState};
 
     fn submit(state: &mut ControlState, change: ControlCommandV1) -> Result<(), Code> {
-        match state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default()) {
+        match state.apply(&ChangeV1 { now_ns: 1, by: Author::cluster(), change }, EventPosition::default()) {
             ChangeResult::Refused(problem) => Err(problem.code),
             _ => Ok(()),
         }

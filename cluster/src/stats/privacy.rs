@@ -65,6 +65,7 @@ pub async fn answer(
     request.check()?;
     let name = check_query(&asked)?;
     let tenant = stats.rules.tenant(name)?;
+    stats.topology.now().check_none_lost(tenant.spec.homes())?;
     let view = stats.rules.view();
     let now_ns = stats.env.clock.wall_ns();
     let query = sums::query_of(&view, &asked, std::slice::from_ref(&tenant), now_ns)?;

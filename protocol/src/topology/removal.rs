@@ -86,6 +86,11 @@ impl Topology {
         Err(Problem::new(Code::PartitionLost, detail))
     }
 
+    /// Like [`Self::check_not_lost`], but for a request that needs all partitions of `homes`.
+    pub fn check_none_lost<'a>(&self, homes: impl IntoIterator<Item = &'a str>) -> Result<(), Problem> {
+        homes.into_iter().flat_map(|home| self.lost_in(home)).try_for_each(|group| self.check_not_lost(group))
+    }
+
     /// Returns `true` if a home with this name was deleted and has not been created again.
     pub fn was_home_deleted(&self, name: &str) -> bool {
         self.former_homes.contains_key(name) && self.home(name).is_none()

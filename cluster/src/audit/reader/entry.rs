@@ -71,6 +71,7 @@ pub fn check_era(topology: &Topology, id: DecisionId) -> Result<(), Problem> {
 /// Returns `not-found` if no record has this id.
 pub async fn stored(reader: &AuditReader, id: DecisionId) -> Result<StoredRecord, Problem> {
     let none = || not_found("record", id);
+    reader.topology.now().check_not_lost(id.log.group)?;
     if !reader.topology.has_partition(id.log.group) {
         return Err(none());
     }

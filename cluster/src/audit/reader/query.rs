@@ -270,7 +270,7 @@ fn reach_of(reader: &AuditReader, query: &EntryQuery) -> Result<VisiblePartition
         Some(_) if query.home.is_some() => Err(malformed("specify a partition or a home, not both")),
         Some(group) if reader.topology.has_partition(group) => {
             reader.replicas.residency().check_partition(group)?;
-            Ok(VisiblePartitions { partitions: vec![group], elsewhere: Vec::new() })
+            Ok(VisiblePartitions { partitions: vec![group], ..VisiblePartitions::default() })
         }
         Some(group) => Err(malformed(format!("there is no partition {group}"))),
     }
