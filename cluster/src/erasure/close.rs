@@ -29,12 +29,16 @@ pub async fn run(erasure: Arc<Erasure>) {
         else {
             continue;
         };
+        // Without the bootstrap record, no partition is known, so every erasure would seem complete.
+        if erasure.topology.bootstrap_record().is_none() {
+            continue;
+        }
         let reports_of = erase::reports(&erasure).await;
         let mut by_tenant = BTreeMap::new();
         let mut complete = Vec::new();
         for (id, order) in view.open_erasures() {
             let reports = by_tenant.entry(&order.tenant).or_insert_with(|| reports_of(&order.tenant));
-            if complete.len() < CLOSED_MAX && !reports.is_empty() && erase::awaited(*id, reports).is_empty() {
+            if complete.len() < CLOSED_MAX && erase::awaited(*id, reports).is_empty() {
                 complete.push(*id);
             }
         }

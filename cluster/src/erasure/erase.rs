@@ -33,6 +33,7 @@ use nethical_ledger::subject::{PunctureV1, RewrapV1, RotationV1, WrappedV1};
 use nethical_protocol::api::{ErasureView, PendingErasureStep};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
+use nethical_protocol::topology::removal::RemovedPartition;
 use nethical_protocol::{probe, sometimes};
 
 use crate::agents::names;
@@ -62,6 +63,10 @@ const REWRAPPED_MAX: usize = 256;
 const DESTROYING: &str = "key-encryption keys to be destroyed";
 /// Status text for an erasure while the backup may still contain old key-encryption keys.
 const FORGETTING: &str = "key-encryption keys to be removed from the backup";
+/// Status text for an erasure while nodes still have replicas of a lost or deleted partition.
+const WIPING: &str = "the remaining replicas of the removed partition to be deleted";
+/// Status text for an erasure while the backup may have the keys of a lost or deleted partition.
+const PURGING: &str = "the removed partition to be deleted from the backup, which happens once its home has no tenants";
 /// Maximum number of erasures in one response.
 const VIEWS_MAX: usize = 1_000;
 
@@ -277,7 +282,7 @@ async fn settle(
     let holders = if probe::planted("erasure-skips-former-replicas") {
         erasure.topology.placed(group)
     } else {
-        erasure.topology.holders(group)
+        key_holders(erasure, group)
     };
     let asked: Vec<u64> = holders.iter().map(|node| node.0).collect();
     let asks_backup = erasure.replicas.backup.is_configured();
@@ -312,7 +317,16 @@ fn covers(erasure: &Erasure, group: GroupId, asked: &[u64]) -> bool {
         return true;
     }
     let is_asked = |node: &NodeId| asked.contains(&node.0) || probe::planted("erasure-skips-former-replicas");
-    erasure.topology.is_current() && erasure.topology.holders(group).iter().all(is_asked)
+    erasure.topology.is_current() && key_holders(erasure, group).iter().all(is_asked)
+}
+
+/// Returns the nodes that may have keys of the partition. A forgotten node stays in the placement
+/// until another node can replace it, but its disk has been destroyed.
+fn key_holders(erasure: &Erasure, group: GroupId) -> Vec<NodeId> {
+    let topology = erasure.topology.now();
+    let mut holders = erasure.topology.holders(group);
+    holders.retain(|node| !topology.has_left(*node));
+    holders
 }
 
 async fn call(erasure: &Erasure, node: NodeId, request: &KekRequestV1) -> Option<KekResponseV1> {
@@ -432,9 +446,14 @@ impl ErasuresRequestV1 {
     }
 }
 
-/// Erasure progress in each of a tenant's partitions. The value is `None` if the partition's leader
-/// did not respond.
-pub type Reports = BTreeMap<u32, Option<GroupErasureV1>>;
+/// Erasure progress in each of a tenant's partitions.
+#[derive(Default)]
+pub struct Reports {
+    /// The report of each open partition, or `None` if its leader did not respond.
+    pub(super) open: BTreeMap<u32, Option<GroupErasureV1>>,
+    /// The lost and deleted partitions. They apply no erasures, so all their copies must be deleted.
+    removed: Vec<RemovedPartition>,
+}
 
 /// Queries the erasure progress of all partition leaders. Returns a function that maps a tenant's
 /// name to the reports of that tenant's partitions.
@@ -449,7 +468,8 @@ pub async fn reports(erasure: &Erasure) -> impl Fn(&str) -> Reports + use<> {
     let topology = erasure.topology.now();
     move |tenant| {
         let partitions = view.partitions_with_records(&topology, tenant).into_iter();
-        partitions.map(|group| (group.0, reports.get(&group.0).cloned())).collect()
+        let open = partitions.map(|group| (group.0, reports.get(&group.0).cloned())).collect();
+        Reports { open, removed: view.removed_with_records(&topology, tenant) }
     }
 }
 
@@ -462,7 +482,8 @@ pub async fn views(erasure: Arc<Erasure>, only: Option<u64>) -> Vec<ErasureView>
     let asked = view.open_erasures().iter().rev().filter(|(revision, _)| is_asked(**revision)).take(VIEWS_MAX);
     let subjects = asked.map(|(revision, order)| view_of(*revision, order, &reports_of(&order.tenant)));
     let closed = view.closed_erasures(only, VIEWS_MAX);
-    let subjects = subjects.chain(closed.iter().map(|(revision, order)| view_of(*revision, order, &Reports::new())));
+    let subjects =
+        subjects.chain(closed.iter().map(|(revision, order)| view_of(*revision, order, &Reports::default())));
     let ended = view.ended().all().filter(|ending| is_asked(ending.revision));
     let ended = ended.map(|ending| view_of_end(ending, &reports_of(&ending.event.tenant)));
     let mut views: Vec<ErasureView> = subjects.chain(ended).collect();
@@ -483,7 +504,8 @@ fn view_of_end(ending: &DeletedTenant, reports: &Reports) -> ErasureView {
             let group = GroupId::CONTROL.0;
             let step = "the list of the tenant's agents that have records".to_owned();
             awaiting.push(PendingErasureStep { group, step, nodes: Vec::new() });
-            awaiting.extend(reports.values().flatten().filter_map(|report| unreadable_segment(*revision, report)));
+            awaiting.extend(reports.open.values().flatten().filter_map(|report| unreadable_segment(*revision, report)));
+            awaiting.extend(reports.removed.iter().filter_map(remaining_copy));
             "erasing"
         }
         (true, Some(last)) => {
@@ -547,13 +569,20 @@ pub(super) fn awaited(revision: ControlRevision, reports: &Reports) -> Vec<Pendi
         let nodes = report.as_ref().map(|report| report.awaiting.clone()).unwrap_or_default();
         Some(PendingErasureStep { group: *group, step: step.to_owned(), nodes })
     };
-    reports.iter().filter_map(awaits).collect()
+    reports.open.iter().filter_map(awaits).chain(reports.removed.iter().filter_map(remaining_copy)).collect()
+}
+
+/// Describes a copy of a lost or deleted partition that could still decrypt erased records.
+fn remaining_copy(removed: &RemovedPartition) -> Option<PendingErasureStep> {
+    let step = if removed.holders.is_empty() { PURGING } else { WIPING };
+    let nodes = removed.holders.iter().map(|node| node.0).collect();
+    removed.has_copies().then(|| PendingErasureStep { group: removed.group.0, step: step.to_owned(), nodes })
 }
 
 /// Returns `true` if the partition may not have applied the erasure yet, in which case the data may
 /// still be readable.
 fn is_pending(awaits: &PendingErasureStep) -> bool {
-    ![DESTROYING, FORGETTING].contains(&awaits.step.as_str())
+    ![DESTROYING, FORGETTING, WIPING, PURGING].contains(&awaits.step.as_str())
 }
 
 fn broken(error: std::io::Error) -> Problem {
@@ -569,6 +598,21 @@ mod tests {
     use crate::rules::ended::TenantDeletedV1;
 
     #[test]
+    fn an_erasure_is_complete_without_a_lost_partition_only_once_it_has_no_copies() {
+        let state = |holders: &[NodeId], in_backup| {
+            let home = "eu".to_owned();
+            let lost =
+                RemovedPartition { group: GroupId(3), home, is_lost: true, holders: holders.to_vec(), in_backup };
+            let (tenant, subject, unrelated_holds, reason, at_ns) = Default::default();
+            let order = ErasureV1 { tenant, subject, is_person: false, unrelated_holds, reason, at_ns };
+            view_of(ControlRevision(7), &order, &Reports { open: BTreeMap::new(), removed: vec![lost] }).state
+        };
+        assert_eq!(state(&[NodeId(1)], false), "erasing");
+        assert_eq!(state(&[], true), "erasing");
+        assert_eq!(state(&[], false), "erased");
+    }
+
+    #[test]
     fn a_stalled_tenant_deletion_names_the_unreadable_segment() {
         let revision = ControlRevision(7);
         let tenant = "bank".to_owned();
@@ -579,7 +623,7 @@ mod tests {
         let report = GroupErasureV1 { group: 2, state, awaiting: Vec::new(), in_backup: false, unreadable };
 
         let ending = DeletedTenant { revision, event, last: None, lost_records: Vec::new() };
-        let view = view_of_end(&ending, &Reports::from([(2, Some(report))]));
+        let view = view_of_end(&ending, &Reports { open: [(2, Some(report))].into(), removed: Vec::new() });
 
         assert_eq!(view.state, "erasing");
         let pending = view.awaiting.iter().find(|pending| pending.group == 2).expect("the partition is listed");

@@ -43,7 +43,7 @@ struct Survey {
     holds: Vec<(ControlRevision, LegalHoldV1, RecordCountV1)>,
     /// Partitions that did not respond.
     silent: Vec<u32>,
-    /// Partitions that did not respond or did not search their whole log.
+    /// Partitions that are lost, did not respond or did not search their whole log.
     unsearched: Vec<u32>,
 }
 
@@ -168,6 +168,8 @@ async fn survey(erasure: &Erasure, tenant: &Tenant, order: Option<&ErasureV1>) -
     // An older topology may lack a partition that already has records.
     view.topology().into_iter().for_each(|topology| erasure.topology.learn(topology));
     let groups = view.partitions_with_records(&erasure.topology.now(), &tenant.spec.tenant);
+    let mut lost = view.removed_with_records(&erasure.topology.now(), &tenant.spec.tenant);
+    lost.retain(|removed| removed.is_lost);
     let request = |group: &GroupId| (*group, CountRecordsRequestV1 { group: *group, selections: selections.clone() });
     let requests = groups.iter().map(request).collect();
     let (answers, silent) = call_leaders(&erasure.replicas, requests, COUNT_TIMEOUT).await;
@@ -175,8 +177,9 @@ async fn survey(erasure: &Erasure, tenant: &Tenant, order: Option<&ErasureV1>) -
     let count_in = |group: &GroupId, at: usize| -> RecordCountV1 {
         answers.get(group).and_then(|counts: &Vec<RecordCountV1>| counts.get(at)).copied().unwrap_or_default()
     };
+    let is_searchable = !groups.is_empty() && !lost.iter().any(|removed| removed.has_copies());
     let total = |at: usize| {
-        let mut total = RecordCountV1 { is_complete: !groups.is_empty(), ..RecordCountV1::default() };
+        let mut total = RecordCountV1 { is_complete: is_searchable, ..RecordCountV1::default() };
         for count in groups.iter().map(|group| count_in(group, at)) {
             total.records = total.records.saturating_add(count.records);
             total.unreadable = total.unreadable.saturating_add(count.unreadable);
@@ -184,11 +187,12 @@ async fn survey(erasure: &Erasure, tenant: &Tenant, order: Option<&ErasureV1>) -
         }
         total
     };
+    let unfinished = groups.iter().filter(|group| !count_in(group, 0).is_complete).map(|group| group.0);
     Survey {
         count: total(0),
         holds: holds.into_iter().enumerate().map(|(at, (id, hold))| (id, hold, total(at + 1))).collect(),
         silent,
-        unsearched: groups.iter().filter(|group| !count_in(group, 0).is_complete).map(|group| group.0).collect(),
+        unsearched: unfinished.chain(lost.iter().map(|removed| removed.group.0)).collect(),
     }
 }
 

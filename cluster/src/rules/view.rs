@@ -16,12 +16,14 @@ use nethical_audit::leaf::DecisionLeaf;
 use nethical_policy::{Bundle, DecidingBundles, RuleText};
 use nethical_protocol::action::{money, price};
 use nethical_protocol::control::{
-    ControlFact, EVERY_TENANT, KeyPart, LimitFact, LimitKind, LimitSpec, Placement, RevisedFact, TenantFact, TenantSpec,
+    Author, ControlFact, EVERY_TENANT, KeyPart, LimitFact, LimitKind, LimitSpec, Placement, RevisedFact, TenantFact,
+    TenantSpec,
 };
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId, LimitNumber, LogId};
 use nethical_protocol::settings::retention::LegalHoldFact;
 use nethical_protocol::topology::Topology;
+use nethical_protocol::topology::removal::RemovedPartition;
 
 use super::{EventV1, RevisedEventV1, facts, quarantine, tools};
 use crate::rules::blocklist::Blocklist;
@@ -283,6 +285,16 @@ impl ControlView {
         }
     }
 
+    /// Like [`Self::partitions_with_records`], but returns the lost and deleted partitions.
+    pub fn removed_with_records(&self, topology: &Topology, tenant: &str) -> Vec<RemovedPartition> {
+        let has_records = |home: &str| match (self.tenant(tenant), self.ended().get(tenant)) {
+            (Some(tenant), _) => tenant.spec.homes().contains(home),
+            (None, Some(ending)) => ending.event.homes.iter().any(|name| name == home),
+            (None, None) => true,
+        };
+        topology.removed.iter().filter(|removed| has_records(&removed.home)).cloned().collect()
+    }
+
     /// Returns the keyed ids of the tenants that have text search enabled.
     pub fn text_tenants(&self) -> BTreeSet<KeyedId> {
         self.with_text_search.keys().copied().collect()
@@ -416,7 +428,7 @@ impl ControlView {
         }
 
         let facts = events.into_iter().filter_map(|(revision, event)| {
-            let fact = self.fact_of(&RevisedEventV1 { revision, by: String::new(), at_ns: 0, event })?;
+            let fact = self.fact_of(&RevisedEventV1 { revision, by: Author::cluster(), at_ns: 0, event })?;
             Some((revision, fact))
         });
         facts.collect()

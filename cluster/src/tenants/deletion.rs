@@ -14,6 +14,9 @@
 //!
 //! A segment whose loss was accepted in a restore can never be read, so the deletion does not wait
 //! for it. The last batch records the lost ranges instead, and the deletion's status reports them.
+//!
+//! A lost partition is not searched. While the backup has it, a restore can bring it back, so the last
+//! batch is withheld and the restored cluster resumes the search.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -172,8 +175,10 @@ pub async fn run(tenants: Arc<Tenants>) {
 }
 
 async fn complete(tenants: &Arc<Tenants>, ending: &DeletedTenant, cursors: &mut Cursors) -> Result<(), Problem> {
-    let partitions = tenants.rules.view().partitions_with_records(&tenants.topology.now(), &ending.event.tenant);
-    let lost = tenants.topology.now().lost_records(&partitions, 0);
+    let topology = tenants.topology.now();
+    let partitions = tenants.rules.view().partitions_with_records(&topology, &ending.event.tenant);
+    let removed = tenants.rules.view().removed_with_records(&topology, &ending.event.tenant);
+    let lost = topology.lost_records(&partitions, 0);
     // Continue after an error, so that one unavailable partition does not delay key destruction in
     // the others.
     let mut result = Ok(());
@@ -182,6 +187,10 @@ async fn complete(tenants: &Arc<Tenants>, ending: &DeletedTenant, cursors: &mut 
         result = result.and(cursor.finish(|from| erase_page(tenants, ending, group, from)).await);
     }
     result?;
+    if let Some(restorable) = removed.iter().find(|removed| removed.is_lost && removed.in_backup) {
+        let detail = format!("the backup may still have the tenant's records in lost partition {}", restorable.group);
+        return Err(Problem::new(Code::NotReady, detail));
+    }
 
     let part = TenantErasedV1 { is_last: true, lost_records: merged(lost), ..batch_of(ending, &[]) };
     change(&tenants.control, ControlCommandV1::EraseTenant(part)).await?;

@@ -65,7 +65,7 @@ pub struct ErasureView {
     /// `unsearched_partitions` is not empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub records: Option<u64>,
-    /// Partitions that did not respond, or that have more records than one request searches.
+    /// Partitions that are lost or did not respond, or that have more records than one request searches.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unsearched_partitions: Vec<u32>,
     /// Number of records that contain the name and stay readable. Only the tenant's newest records
