@@ -82,7 +82,7 @@ message! {
 
     /// Asks a node within a home's residency to rotate the home's backup key.
     struct RotateHomeKeyRequestV1 {
-        /// Name of the home.
+        /// The name under which the home's keys are recorded.
         pub home: String,
         /// Id of the credential that requested the rotation.
         pub by: String,
@@ -237,12 +237,13 @@ impl ClusterKeys {
         }
         let topology = topology.now();
         for home in topology.homes.iter().map(|home| &home.spec.name) {
-            let has_key = self.control.rules.view().key_record(home).is_some()
-                || self.control.keyring.now().shared.records.contains_key(home);
+            let key_name = topology.backup_key_name(home);
+            let has_key = self.control.rules.view().key_record(&key_name).is_some()
+                || self.control.keyring.now().shared.records.contains_key(&key_name);
             let mut leaders = topology.partitions_of(home).filter_map(|group| replicas.known_leader(group));
             if !has_key
                 && leaders.next() == Some(options.node)
-                && let Err(problem) = self.generate_first_key(&topology, home).await
+                && let Err(problem) = self.generate_first_key(&topology, &key_name).await
             {
                 tracing::debug!(home, %problem, "cannot generate the home's backup key; will retry");
             }
@@ -279,7 +280,10 @@ impl ClusterKeys {
         let _generating = self.generating.lock().await;
         let topology = latest_topology(&self.control).await?;
         let holders = holders(&topology, home);
-        if !holders.contains(&self.control.options.node) || !self.adopt_records().await {
+        // The keys of another home may have been lost with its nodes, which must not prevent this rotation.
+        self.adopt_records().await;
+        let is_behind = self.unadopted_records().iter().any(|record| record.home == MASTER || record.home == home);
+        if !holders.contains(&self.control.options.node) || is_behind {
             return Err(
                 Problem::new(Code::NotReady, "this node does not have the current keys yet").retry_after_ms(500)
             );
@@ -409,7 +413,10 @@ async fn rotate(
     // The master key and the CA have changed, so the caller must get a result from here on.
     let mut problems = Vec::from_iter(keys.await_use(MASTER, id).await);
     let mut homes: Vec<String> = topology.homes.iter().map(|home| home.spec.name.clone()).collect();
-    homes.retain(|home| keys.control.rules.view().key_record(home).is_some());
+    homes.retain(|home| keys.control.rules.view().key_record(&topology.backup_key_name(home)).is_some());
+    // A home without partitions writes no backup, and no remaining node may have its keys.
+    let (homes, skipped_homes): (Vec<String>, Vec<String>) =
+        homes.into_iter().partition(|home| topology.partitions_of(home).next().is_some());
     let rotations = homes.iter().map(|home| rotate_home(&keys, &topology, home, &by.credential));
     for (home, problem) in homes.iter().zip(join_all(rotations).await) {
         problems.extend(problem.map(|why| format!("the backup key of home {home} may not have changed: {why}")));
@@ -425,13 +432,14 @@ async fn rotate(
     }
     sometimes!(!homes.is_empty() && problems.is_empty(), "the master key and the backup keys were rotated");
     let ca_certificate = keyring.ca().cert_pem.clone();
-    Ok(RotatedKeys { master_key: format!("{id:08x}"), homes, ca_certificate, problems })
+    Ok(RotatedKeys { master_key: format!("{id:08x}"), homes, skipped_homes, ca_certificate, problems })
 }
 
 /// Has a node within the home's residency rotate the home's key. Returns the reason if that fails.
 async fn rotate_home(keys: &ClusterKeys, topology: &Topology, home: &str, by: &str) -> Option<String> {
-    let Some(node) = holders(topology, home).first().copied() else { return Some("it has no node".to_owned()) };
-    let request = RotateHomeKeyRequestV1 { home: home.to_owned(), by: by.to_owned() };
+    let key_name = topology.backup_key_name(home);
+    let Some(node) = holders(topology, &key_name).first().copied() else { return Some("it has no node".to_owned()) };
+    let request = RotateHomeKeyRequestV1 { home: key_name, by: by.to_owned() };
     match keys.control.rpc.call_any(node, &request, GENERATE_TIMEOUT).await {
         Some(response) => response.problem,
         None => Some(format!("node {node} did not respond")),

@@ -84,10 +84,11 @@ pub fn admits_request(rules: &Rules, topology: &TopologyWatch, from: NodeId, car
     group.is_some_and(|group| residency.admits(group, from)) || probe::planted("query-outside-residency")
 }
 
-/// Returns `true` if a node in `region` may have the backup keys of `home`. Every node may have the keys of
-/// [`MASTER`].
-pub fn may_have_keys(topology: &Topology, home: &str, region: &str) -> bool {
-    home == MASTER || topology.home(home).is_some_and(|home| home.spec.allows(region))
+/// Returns `true` if a node in `region` may have the keys that are recorded under `name`, which is a
+/// home's [`Topology::backup_key_name`]. Every node may have the keys of [`MASTER`].
+pub fn may_have_keys(topology: &Topology, name: &str, region: &str) -> bool {
+    let mut allowing = topology.homes.iter().filter(|home| home.spec.allows(region));
+    name == MASTER || allowing.any(|home| topology.backup_key_name(&home.spec.name) == name)
 }
 
 impl Residency {

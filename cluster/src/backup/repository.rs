@@ -577,8 +577,9 @@ impl Repository {
         let Some(home) = topology.home_of(group).map(|home| &home.spec) else {
             return Ok(self.group_in(&self.stores.main, group, MASTER));
         };
+        let key_name = topology.backup_key_name(&home.name);
         if probe::planted("home-store-ignored") {
-            return Ok(self.group_in(&self.stores.main, group, &home.name));
+            return Ok(self.group_in(&self.stores.main, group, &key_name));
         }
         let main = home.allows(&self.location.region).then_some(&self.stores.main);
         let store = self.stores.homes.get(&home.name).or(main).ok_or_else(|| {
@@ -589,7 +590,7 @@ impl Repository {
                  and backup.home_urls has no store for this home"
             )
         })?;
-        Ok(self.group_in(store, group, &home.name))
+        Ok(self.group_in(store, group, &key_name))
     }
 
     fn group_in(&self, store: &Arc<dyn ObjectStorage>, group: GroupId, home: &str) -> GroupBackup {

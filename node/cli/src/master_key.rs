@@ -68,6 +68,13 @@ pub async fn rotate(args: RotateArgs, format: Format) -> anyhow::Result<()> {
         lines
             .push(format!("give the new CA certificate {} to all clients, and create new join tokens", path.display()));
     }
+    if !rotated.skipped_homes.is_empty() {
+        lines.push(format!(
+            "these homes are lost and keep their backup key, so restoring them needs the recovery key from the time \
+             of their loss: {}",
+            rotated.skipped_homes.join(", ")
+        ));
+    }
     if !rotated.problems.is_empty() {
         format.line(&rotated, &lines.join("\n"))?;
         let advice = "repeat the command without options, and keep all recovery keys until it succeeds";

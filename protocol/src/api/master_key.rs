@@ -31,6 +31,10 @@ pub struct RotatedKeys {
     pub master_key: String,
     /// The homes whose backup key was to be replaced.
     pub homes: Vec<String>,
+    /// The homes that keep their backup key, because all of their partitions are lost. Restoring these
+    /// partitions requires the recovery key that was current when they were lost.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped_homes: Vec<String>,
     /// The certificate of the current CA, in PEM format.
     pub ca_certificate: String,
     /// The steps that did not complete. If there are any, rotate again without options, and keep the previous
