@@ -7,6 +7,7 @@
 //!   [`offload`] removes old audit segments from the local disk once they are in the backup.
 //! - [`offline`] and [`restore`] are used by CLI commands and do not need a running node.
 //! - `points` keeps earlier states as restore points, and [`rewind`] restores one of them.
+//! - `purge` deletes the objects of partitions that are no longer needed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,7 @@ use crate::audit::storage::AuditStorage;
 use crate::backup::messages::{BackupChecksRequestV1, BackupChecksResponseV1, ProgressRequestV1, ProgressResponseV1};
 use crate::backup::repository::{Era, Repository};
 use crate::backup::status::Verified;
+use crate::control::ControlClient;
 use crate::control::backed_up::{AwaitBackupRequestV1, AwaitBackupResponseV1};
 use crate::decide::keys::Keys;
 use crate::replicas::LocalReplicas;
@@ -37,6 +39,7 @@ pub mod messages;
 pub mod offline;
 pub mod offload;
 mod points;
+mod purge;
 pub mod repository;
 pub mod restore;
 pub mod rewind;
@@ -59,6 +62,7 @@ pub struct Backups {
     pub rpc: Arc<Rpc>,
     pub keys: Arc<Keys>,
     pub replicas: Arc<LocalReplicas>,
+    pub control: Arc<ControlClient>,
     pub storage: Arc<AuditStorage>,
     /// The backup repository, or `None` if this node has no backup configured.
     pub repository: Option<Repository>,
@@ -127,7 +131,8 @@ pub async fn run(backups: Arc<Backups>) {
             clock.tick(writer::INTERVAL).await;
         }
     };
-    futures::future::join5(start, gauges, survey, fetch_segments(backups), offload::run(backups)).await;
+    let deletions = futures::future::join(offload::run(backups), Box::pin(purge::run(backups)));
+    futures::future::join5(start, gauges, survey, fetch_segments(backups), deletions).await;
 }
 
 async fn fetch_segments(backups: &Backups) {

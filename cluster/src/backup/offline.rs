@@ -92,7 +92,7 @@ pub(super) struct RestorePoint {
     pub newest_head: HeadV1,
     /// The newest usable control state.
     pub newest_view: ControlView,
-    /// The topology of `newest_view`.
+    /// The topology of `newest_view`, including the lost partitions that can be restored.
     pub newest_topology: Topology,
     /// The time up to which `newest_view` is complete, in nanoseconds since the Unix epoch.
     pub carried_until_ns: u64,

@@ -593,6 +593,13 @@ impl Repository {
         Ok(self.group_in(store, group, &key_name))
     }
 
+    /// Returns a handle for each store that may have objects of a removed partition, whose home may no
+    /// longer exist. The handles are only for listing and deleting objects.
+    pub(super) fn removed_group(&self, group: GroupId, home: &str) -> Vec<GroupBackup> {
+        let stores = std::iter::once(&self.stores.main).chain(self.stores.homes.get(home));
+        stores.map(|store| self.group_in(store, group, MASTER)).collect()
+    }
+
     fn group_in(&self, store: &Arc<dyn ObjectStorage>, group: GroupId, home: &str) -> GroupBackup {
         let data = self.root.below(store, &format!("{:05}", group.0), home);
         GroupBackup { group, data, keys: self.root.below(self.stores.keys.as_ref().unwrap_or(store), "keys", home) }

@@ -224,7 +224,8 @@ impl Offline {
     }
 
     /// Replays all partitions and starts the next era in each Raft group, in memory. The partitions
-    /// in `empty` start without any records, regardless of their backup.
+    /// in `empty` start without any records, regardless of their backup. So do the partitions of a restore
+    /// point that have been deleted since. Lost partitions are restored if the backup still has them.
     ///
     /// # Errors
     /// Fails if the residency of a home allows none of the `nodes`, if `target` belongs to another
@@ -236,10 +237,14 @@ impl Offline {
         empty: &[GroupId],
         target: &Target,
     ) -> BackupResult<Restored> {
-        let mut before = control.topology.clone();
+        let mut before = control.topology.with_restorable_partitions();
         let now_ns = self.clock.wall_ns();
         if let Some(unknown) = empty.iter().find(|group| !before.partitions().any(|known| known == **group)) {
             return Err(refused(format!("the cluster has no partition {unknown}")));
+        }
+        let mut empty = empty.to_vec();
+        if let Some(point) = &control.point {
+            empty.extend(before.partitions().filter(|group| point.newest_topology.was_dropped(*group)));
         }
 
         let mut cluster_id = [0; 32];
@@ -256,8 +261,8 @@ impl Offline {
         target.check(cluster_id, &planned, &*self.clock).await?;
         let era = planned.era();
 
-        let newest = Box::pin(self.newest_ledgers(control, empty)).await?;
-        let mut replayed = self.replay_partitions(control, empty).await?;
+        let newest = Box::pin(self.newest_ledgers(control, &empty)).await?;
+        let mut replayed = self.replay_partitions(control, &before, &empty).await?;
         let kept = replayed.iter().map(|(group, of)| (*group, of.head.summary.tree.0));
         restore.kept = kept.chain([(GroupId::CONTROL, control.replayed.head.summary.tree.0)]).collect();
 
@@ -267,7 +272,7 @@ impl Offline {
         let mut machines = Machines::new();
         let mut gaps = Vec::new();
         let mut groups = Vec::new();
-        for group in control.topology.partitions() {
+        for group in before.partitions() {
             let (source, manifest, head) = match replayed.remove(&group) {
                 Some(replayed) => (replayed.source, replayed.manifest, Some(replayed.head)),
                 None => (self.empty_partition(LogId { group, era }).await?, ManifestV1::default(), None),
@@ -295,6 +300,12 @@ impl Offline {
         let topology = before.restored(nodes, Restore { rewound_from_ns, ..restore }).map_err(refused)?;
         let earlier_holds = holds_on_all(&self.view_of(&control.machine.lock())?, rewound_from_ns.unwrap_or(now_ns));
         let view = self.open_control(control, &topology, now_ns)?;
+        let is_lost = |group: GroupId| control.topology.is_lost(group);
+        let others = machines.iter().filter(|(group, _)| !is_lost(**group));
+        let rules = others.map(|(_, machine)| machine.lock().ledger.rules()).max_by_key(Ledger::control_revision);
+        for (_, machine) in machines.iter().filter(|(group, _)| is_lost(**group)) {
+            skip_compacted(&mut machine.lock().ledger, rules.as_ref(), &view);
+        }
         apply_rules(&machines, &view, now_ns)?;
         let carried = carry_over(control, &newest, &machines, &mut gaps, now_ns)?;
         with_ledgers(
@@ -339,12 +350,19 @@ impl Offline {
         self.view_of(&machine)
     }
 
-    async fn replay_partitions(&self, control: &ReplayedControl, empty: &[GroupId]) -> BackupResult<Partitions> {
+    async fn replay_partitions(
+        &self,
+        control: &ReplayedControl,
+        topology: &Topology,
+        empty: &[GroupId],
+    ) -> BackupResult<Partitions> {
         let mut partitions = Partitions::new();
-        for group in control.topology.partitions().filter(|group| !empty.contains(group)) {
+        for group in topology.partitions().filter(|group| !empty.contains(group)) {
             let replayed = async {
-                let backup = self.repository.group(&control.topology, group).map_err(refused)?;
-                let replayed = match control.point.as_ref().map(|point| point.heads.get(&group)) {
+                let backup = self.repository.group(topology, group).map_err(refused)?;
+                // A partition that was lost before the point has no pin for it, and has not changed since.
+                let point = control.point.as_ref().filter(|_| !control.topology.is_lost(group));
+                let replayed = match point.map(|point| point.heads.get(&group)) {
                     Some(Some(head)) => Some(self.replay_pinned(&backup, &control.catalog, head).await?),
                     Some(None) => None,
                     None => self.replay(&backup, &control.catalog, false).await?,
@@ -374,12 +392,21 @@ impl Offline {
     async fn newest_ledgers(&self, control: &ReplayedControl, empty: &[GroupId]) -> BackupResult<NewestLedgers> {
         let mut ledgers = NewestLedgers::new();
         let Some(point) = &control.point else { return Ok(ledgers) };
-        for group in point.newest_topology.partitions().filter(|group| !empty.contains(group)) {
+        // A lost partition comes last, because it needs the control state of another partition.
+        let is_lost = |group: GroupId| point.newest_view.topology().is_some_and(|newest| newest.is_lost(group));
+        let mut groups: Vec<GroupId> =
+            point.newest_topology.partitions().filter(|group| !empty.contains(group)).collect();
+        groups.sort_by_key(|group| is_lost(*group));
+        for group in groups {
             let backup = self.repository.group(&point.newest_topology, group).map_err(refused)?;
             let (replayed, fallback) = self.replay_usable(&backup, &control.catalog).await.map_err(|error| {
                 error.explain(|error| format!("the newest keys and holds of partition {group} cannot be read: {error}"))
             })?;
             let StateMachine::Partition(machine) = replayed.source.machine else { unreachable!("it is a partition") };
+            if is_lost(group) {
+                let other = ledgers.values().next().map(|other| &*other.ledger);
+                skip_compacted(&mut machine.lock().ledger, other, &point.newest_view);
+            }
             apply_rules(&Machines::from([(group, machine.clone())]), &point.newest_view, 0)?;
             let ledger = Box::new(machine.lock().ledger.clone());
             ledgers.insert(
@@ -493,6 +520,22 @@ fn apply_rules(machines: &Machines, view: &ControlView, now_ns: u64) -> BackupRe
         }
     }
     Ok(())
+}
+
+/// Advances a lost partition to the control state of `other`, if the changes since its backup have been
+/// compacted. Its erasures stay open while the backup has the partition, so none of them is skipped.
+fn skip_compacted(ledger: &mut Ledger, other: Option<&Ledger>, view: &ControlView) {
+    let revision = ledger.control_revision();
+    let Some(other) = other.filter(|other| other.control_revision() > revision) else { return };
+    if !ledger.has_rules() || facts_after(view, revision).is_some() {
+        return;
+    }
+
+    let mut erasures = Vec::new();
+    for (id, order) in view.open_erasures() {
+        erasures.extend(view.tenant(&order.tenant).map(|tenant| (*id, tenant.id, order.subject)));
+    }
+    ledger.skip_to(other, &erasures);
 }
 
 fn apply_command(machine: &mut PartitionMachine, command: CommandV1, now_ns: u64) -> BackupResult<()> {

@@ -52,7 +52,8 @@ impl Offline {
         let catalog = self.catalog().await?;
         let (newest, _) = self.replay_usable(&self.repository.control(), &catalog).await?;
         let newest = ReplayedControl::new(catalog, newest);
-        Ok(self.find_points(&newest.catalog, &newest.topology, &[]).await?.into_keys().collect())
+        let topology = newest.topology.with_restorable_partitions();
+        Ok(self.find_points(&newest.catalog, &topology, &[]).await?.into_keys().collect())
     }
 
     /// Replays the control group at the last restore point at or before `at_ns`, and carries the
@@ -69,7 +70,7 @@ impl Offline {
         let newest = ReplayedControl::new(catalog.clone(), newest);
         let newest_view = self.view_of(&newest.machine.lock())?;
         let carried_until_ns = newest.replayed.head.at_ns;
-        let newest_topology = newest.topology.clone();
+        let newest_topology = newest.topology.with_restorable_partitions();
         // The next replay reuses the scratch directory.
         drop(newest);
 
@@ -83,6 +84,9 @@ impl Offline {
         let mut control = ReplayedControl::new(catalog, replayed);
         // The ids of later partitions are not reused, because their objects are still in the store.
         control.topology.next_group = control.topology.next_group.max(newest_topology.next_group);
+        for removed in &mut control.topology.removed {
+            removed.in_backup &= !removed.is_lost || newest_topology.placement(removed.group).is_some();
+        }
 
         let now_ns = self.clock.wall_ns();
         let view = self.view_of(&control.machine.lock())?;
@@ -176,7 +180,8 @@ impl Offline {
 
         let mut points = BTreeMap::new();
         for control in intact_pins(&self.repository.control(), era).await? {
-            let wanted = control.partitions.iter().filter(|group| !empty.contains(group));
+            let wanted =
+                control.partitions.iter().filter(|group| !empty.contains(group) && !topology.was_dropped(**group));
             let head_of = |group: &GroupId| Some((*group, matching(&control, of_partitions.get(group)?)?.clone()));
             let partitions: Option<BTreeMap<GroupId, HeadV1>> = wanted.map(head_of).collect();
             if let Some(partitions) = partitions {

@@ -198,8 +198,7 @@ impl TopologyWatch {
 
     /// Returns `true` if the partition was abandoned during its setup, lost or deleted.
     pub fn was_dropped(&self, group: GroupId) -> bool {
-        let topology = self.now();
-        group.is_partition() && group < topology.next_group && topology.placement(group).is_none()
+        self.now().was_dropped(group)
     }
 
     /// Returns the nodes that should have a replica of `group`, with the preferred leader first.

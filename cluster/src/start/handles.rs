@@ -220,8 +220,8 @@ impl NodeHandles {
                 segment_writer, agents; defaults: sla, refusals, refusals_checked; }
             admission = AdmissionState { uses: env, topology, rpc; defaults: bans; }
             cluster_keys = ClusterKeys { uses: control, auth, repository; defaults: generating, rotating; }
-            backups = Backups { uses: env, options, topology, rpc, keys, replicas, storage; owns: repository, started_at;
-                defaults: verified; }
+            backups = Backups { uses: env, options, topology, rpc, keys, replicas, control, storage;
+                owns: repository, started_at; defaults: verified; }
             checksums = Checksums { uses: env, rpc, replicas; defaults: latest; }
             upgrades = Upgrades { uses: control, checksums; }
         }

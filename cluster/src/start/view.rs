@@ -24,8 +24,7 @@ impl Assignments {
             if self.topology.removed_partition(group).is_some_and(|removed| removed.holders.contains(&own)) {
                 return Assignment::Released;
             }
-            let was_dropped = group.is_partition() && group < self.topology.next_group;
-            return if was_dropped { Assignment::Dropped } else { Assignment::Unlisted };
+            return if self.topology.was_dropped(group) { Assignment::Dropped } else { Assignment::Unlisted };
         };
         if placement.wanted.contains(&own) {
             Assignment::Wanted

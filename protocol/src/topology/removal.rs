@@ -70,6 +70,11 @@ impl Topology {
         self.lost_partitions().filter(|lost| lost.home == home).map(|lost| lost.group).collect()
     }
 
+    /// Returns `true` if the partition was abandoned during its setup, lost or deleted.
+    pub fn was_dropped(&self, group: GroupId) -> bool {
+        group.is_partition() && group < self.next_group && self.placement(group).is_none()
+    }
+
     /// Returns `true` if the partition is lost.
     pub fn is_lost(&self, group: GroupId) -> bool {
         self.lost_partitions().any(|lost| lost.group == group)

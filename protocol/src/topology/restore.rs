@@ -21,8 +21,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::Topology;
 use super::home::{Home, HomeSpec};
+use super::{Placement, Topology};
 use crate::ids::{DecisionId, GroupId, LogId};
 use crate::limits::CLOCK_ERROR_MS_MAX;
 use crate::ring::RingNode;
@@ -141,6 +141,18 @@ impl Topology {
         let until_ns = restore.rewound_from_ns.unwrap_or(restore.at_ns).saturating_add(CLOCK_ERROR_MS_MAX * 1_000_000);
         let lost = restore.lost.iter().filter(|lost| from_ns <= until_ns && groups.contains(&GroupId(lost.partition)));
         lost.copied().collect()
+    }
+
+    /// Returns a copy in which the lost partitions that the backup has are open again, without any
+    /// nodes. A restore starts from this topology.
+    pub fn with_restorable_partitions(&self) -> Self {
+        let mut topology = self.clone();
+        topology.removed.retain(|removed| !(removed.is_lost && removed.in_backup));
+        for lost in self.lost_partitions().filter(|lost| lost.in_backup) {
+            topology.groups.push(Placement { is_open: true, ..Placement::new(lost.group, &lost.home, Vec::new()) });
+        }
+        topology.groups.sort_by_key(|placement| placement.group);
+        topology
     }
 
     /// Returns the topology of the restored cluster, which places this topology's homes and open
@@ -318,6 +330,23 @@ mod tests {
 
         assert!(after.homes.iter().all(|home| home.spec.region == "b"));
         assert_eq!(after.default_home(NodeId(1)).map(|home| &home.spec), Some(&resident));
+    }
+
+    #[test]
+    fn a_lost_partition_is_restored_only_if_the_backup_has_it() {
+        use crate::topology::Change;
+
+        let mut before = cluster(&[]);
+        for group in [GroupId(2), GroupId(3)] {
+            before.fold(&Change::PartitionLost { group, node: NodeId(1) });
+        }
+        before.fold(&Change::BackupDeleted { group: GroupId(3) });
+
+        let after = before.with_restorable_partitions().restored(&nodes(3, "a"), keeping(1)).expect("placed");
+
+        assert!(after.partitions().eq([2, 4, 5].map(GroupId)));
+        assert_eq!(after.lost_in("a"), [GroupId(3)]);
+        assert!(!after.removed[0].has_copies(), "the former nodes are gone");
     }
 
     #[test]

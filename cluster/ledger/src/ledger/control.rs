@@ -36,6 +36,23 @@ impl Ledger {
         ledger.rules()
     }
 
+    /// Advances to the control state of `later` without applying the updates in between. A restore uses
+    /// this for a lost partition, for which those updates were not kept. `erasures` lists the revision,
+    /// tenant and subject of each unfinished erasure, in ascending order.
+    pub fn skip_to(&mut self, later: &Self, erasures: &[(ControlRevision, KeyedId, KeyedId)]) {
+        let missed = self.control_rev;
+        for (revision, tenant, subject) in erasures {
+            if missed < *revision && *revision <= later.control_rev {
+                self.erase_subject(*tenant, *subject, *revision);
+            }
+        }
+        let deleted: Vec<KeyedId> = self.tenants.keys().copied().filter(|id| !later.tenants.contains_key(id)).collect();
+        for tenant in deleted {
+            self.delete_tenant(later.control_rev, tenant);
+        }
+        self.copy_rules(later);
+    }
+
     pub(super) fn apply_control(&mut self, control: &ApplyControlV1) -> OutcomeV1 {
         let current = self.control_rev;
         if control.to_rev <= current || control.from_rev > current || !is_consecutive(control) {

@@ -187,3 +187,17 @@ fn a_control_state_that_is_built_from_the_current_items_enforces_them() {
     assert_eq!(bench.decide(bench.decision("a")).verdict, Verdict::Allow);
     assert_ne!(bench.decide(bench.decision("a")).verdict, Verdict::Allow);
 }
+
+#[test]
+fn a_ledger_that_skips_control_updates_keeps_its_counters() {
+    let mut lost = Bench::ready();
+    lost.fact(ControlFact::Limit(limit(1, "requests", LimitKind::Lifetime { cap: 1 })));
+    let mut other = backup_of(&lost);
+    assert_eq!(lost.decide(lost.decision("a")).verdict, Verdict::Allow);
+    other.fact(ControlFact::Policy { digest: [2; 32] });
+
+    lost.ledger.skip_to(&other.ledger.rules(), &[]);
+
+    assert_eq!(lost.ledger.control_revision(), other.ledger.control_revision());
+    assert_ne!(lost.decide(lost.decision("a")).verdict, Verdict::Allow);
+}

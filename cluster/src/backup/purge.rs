@@ -1,0 +1,99 @@
+//! Deletes the backup of removed partitions, while this node leads the control group.
+//!
+//! Such a backup contains key-encryption keys that no leader destroys any more, so erasures in the
+//! partition's home are incomplete until it is gone. The backup of a lost partition is kept for a
+//! restore for as long as a tenant uses that home.
+
+use std::collections::BTreeSet;
+
+use nethical_protocol::ids::GroupId;
+use nethical_protocol::topology::Change;
+use nethical_protocol::topology::removal::RemovedPartition;
+
+use crate::backup::repository::{BackupError, BackupResult, GroupBackup, PINS, Repository};
+use crate::backup::source::{SEGMENTS, STATE};
+use crate::backup::{Backups, writer};
+use crate::control::change::change;
+use crate::control::messages::ChangeRulesV1;
+use crate::replicas::leaders::local_control_leader;
+use crate::rules::home_users::HomeUsers;
+
+/// Runs until the node stops.
+pub(super) async fn run(backups: &Backups) {
+    // The lost partitions whose backup is known to exist, and need not be listed again.
+    let mut kept = BTreeSet::new();
+    loop {
+        backups.env.clock.tick(writer::INTERVAL).await;
+        if local_control_leader(&backups.replicas).is_some()
+            && backups.topology.bootstrap_record().is_some()
+            && let Some(repository) = &backups.repository
+        {
+            round(backups, repository, &mut kept).await;
+        }
+    }
+}
+
+async fn round(backups: &Backups, repository: &Repository, kept: &mut BTreeSet<GroupId>) {
+    let view = backups.replicas.rules.view();
+    let Some(topology) = view.topology() else { return };
+    for removed in &topology.removed {
+        // A replica that has not been deleted yet may still upload objects.
+        if !removed.in_backup || !removed.holders.is_empty() {
+            continue;
+        }
+        let is_needed = removed.is_lost && !HomeUsers::of(&view, topology, &removed.home).is_empty();
+        if is_needed && kept.contains(&removed.group) {
+            continue;
+        }
+        match purge(backups, repository, removed, is_needed).await {
+            Ok(true) => {}
+            Ok(false) => {
+                kept.insert(removed.group);
+            }
+            Err(error) => {
+                tracing::warn!(partition = %removed.group, %error, "failed to delete the backup of a removed \
+                    partition; will retry");
+            }
+        }
+    }
+}
+
+/// Deletes a partition's objects, and records that the backup has none. Returns `false`, and deletes
+/// nothing, if the partition `is_needed` and has keys in the backup.
+async fn purge(
+    backups: &Backups,
+    repository: &Repository,
+    removed: &RemovedPartition,
+    is_needed: bool,
+) -> BackupResult<bool> {
+    let stores = repository.removed_group(removed.group, &removed.home);
+    let record = backups.record();
+    for backup in &stores {
+        let owners = repository.owners(Some(backup), &*backups.env.clock).await?;
+        owners.check(record.cluster_id, &record.topology)?;
+        if is_needed && !backup.rings().await?.is_empty() {
+            return Ok(false);
+        }
+    }
+    if !is_needed {
+        for backup in &stores {
+            delete_objects(backup).await?;
+        }
+    }
+
+    let deleted = ChangeRulesV1::Topology(Change::BackupDeleted { group: removed.group });
+    Box::pin(change(&backups.control, deleted)).await.map_err(|problem| BackupError::Other(problem.detail))?;
+    Ok(true)
+}
+
+async fn delete_objects(backup: &GroupBackup) -> BackupResult<()> {
+    for number in backup.rings().await? {
+        backup.remove_kek(number).await?;
+    }
+    for directory in ["heads", PINS, STATE, SEGMENTS] {
+        for name in backup.data.list(directory).await? {
+            backup.data.remove(&format!("{directory}/{name}")).await?;
+        }
+    }
+    Ok(())
+}
