@@ -117,8 +117,11 @@ impl CompareRequestV1 {
         let index = checksums.request(&group).await.ok_or_else(not_leader)?;
 
         let digests = checksums.of_voters(&group, index).await;
+        // A forgotten node stays a voter until another node can replace it.
+        let topology = checksums.replicas.topology.now();
         Ok(digests
             .into_iter()
+            .filter(|(node, _)| !topology.has_left(*node))
             .map(|(node, digest)| ReplicaChecksum { node, checksum: digest.map(hex::encode) })
             .collect())
     }

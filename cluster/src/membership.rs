@@ -52,6 +52,7 @@ pub mod join;
 pub mod lag;
 mod leadership;
 mod local_settings;
+mod loss;
 pub mod members;
 pub mod messages;
 pub mod new_nodes;
@@ -116,7 +117,7 @@ pub fn register(membership: &Arc<Membership>, handlers: &mut Handlers) {
         .on(|membership, by, DrainMember { node, body }| members::order(membership, by, node, Drain, body.dry_run))
         .on(|membership, by, UndrainMember { node, body }| members::order(membership, by, node, Undrain, body.dry_run))
         .on(|membership, by, RemoveMember { node, body }| members::order(membership, by, node, Leave, body.dry_run))
-        .on(|membership, by, ForgetMember { node, body }| members::order(membership, by, node, Forget, body.dry_run))
+        .on(members::forget)
         .on(|membership, by, ReplaceMember { node, body }| {
             members::order(membership, by, node, Replace { with: body.with }, body.dry_run)
         })

@@ -99,6 +99,7 @@ mod tests {
             epoch: 1,
             members: vec![view],
             moves: vec![],
+            losses: vec![],
             unchanged: false,
         })
     }

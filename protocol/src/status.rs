@@ -110,9 +110,12 @@ impl HomeStatus {
         let HomeSpec { name, region, survive, residency, storage_redaction, privacy_mode, tiers, .. } =
             home.spec.clone();
         let partitions: Vec<GroupId> = topology.partitions_of(&name).collect();
-        let survival = match partitions.is_empty() {
-            true => "has no partition yet".to_owned(),
-            false => topology.survival(Some(&name)).to_string(),
+        let survival = if !topology.lost_in(&name).is_empty() {
+            "has lost a partition".to_owned()
+        } else if partitions.is_empty() {
+            "has no partition yet".to_owned()
+        } else {
+            topology.survival(Some(&name)).to_string()
         };
         Self {
             name,

@@ -2,20 +2,21 @@
 //!
 //! An operation that would leave a Raft group with too few replicas is refused before any replica
 //! is moved. The control group repeats the check, which catches concurrent operations that are safe
-//! individually but not together.
+//! individually but not together. Forgetting a node is the exception, because it states a fact. It needs
+//! a confirmation instead, if anything that a tenant has used is lost.
 
 use std::sync::Arc;
 
-use nethical_protocol::api::{MemberList, MemberOperation, MemberView, MoveView};
+use nethical_protocol::api::{ForgetMember, MemberList, MemberOperation, MemberView, MoveView};
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::Problem;
-use nethical_protocol::ids::NodeId;
+use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::topology::{Change, Member, MemberState, Topology};
 
-use crate::control::change::submit_change_as;
+use crate::control::change::{commit, submit_change_as};
 use crate::control::messages::ChangeRulesV1;
-use crate::membership::Membership;
 use crate::membership::placements::{self, current, present};
+use crate::membership::{Membership, loss};
 use crate::rules::invalid;
 
 /// Lists all members with their replica counts, and all replica moves that are in progress or still
@@ -34,12 +35,7 @@ fn listed(membership: &Membership, moves: Vec<MoveView>) -> MemberList {
         member: member.clone(),
         reachable: present.contains(&member.node),
         replicas: topology.load(member.node),
-        pending_deletions: topology
-            .groups
-            .iter()
-            .filter(|one| one.former.contains(&member.node))
-            .map(|one| one.group)
-            .collect(),
+        pending_deletions: pending_deletions(&topology, member.node),
     };
     let cluster_id = membership.cluster_id.get().map(hex::encode).unwrap_or_default();
     let keyring_id = hex::encode(membership.keyring.now().id);
@@ -50,8 +46,15 @@ fn listed(membership: &Membership, moves: Vec<MoveView>) -> MemberList {
         version: topology.version,
         members: topology.members.iter().map(view).collect(),
         moves,
+        losses: Vec::new(),
         unchanged: false,
     }
+}
+
+fn pending_deletions(topology: &Topology, node: NodeId) -> Vec<GroupId> {
+    let moved = topology.groups.iter().filter(|one| one.former.contains(&node)).map(|one| one.group);
+    let removed = topology.removed.iter().filter(|one| one.holders.contains(&node)).map(|one| one.group);
+    moved.chain(removed).collect()
 }
 
 fn is_joining(topology: &Topology, node: NodeId) -> bool {
@@ -76,7 +79,6 @@ pub async fn order(
         // A node that never joined has no data, so it can be removed immediately.
         MemberOperation::Leave if is_joining(&topology, node) => became(MemberState::Left),
         MemberOperation::Leave => became(MemberState::Leaving),
-        MemberOperation::Forget => became(MemberState::Lost),
         MemberOperation::Replace { with } => Change::Replaced { node, with },
     };
     let is_new = topology.check(&ordered).map_err(invalid)?;
@@ -90,11 +92,6 @@ pub async fn order(
             topology.check_drain(node, &present).map_err(invalid)?;
             placements::check_quorum_without(&membership, node).await?;
         }
-        // A compromised node may stay reachable without ever handing over its replicas.
-        MemberOperation::Forget if is_new && present.contains(&node) && !is_leaving => {
-            return Err(invalid(format!("node {node} is still reachable; use `nethical node leave` instead")));
-        }
-        MemberOperation::Forget if is_new => placements::check_quorum_without(&membership, node).await?,
         MemberOperation::Replace { with } if is_new && !present.contains(&with) => {
             return Err(invalid(format!("node {with} cannot be reached")));
         }
@@ -109,4 +106,59 @@ pub async fn order(
         current(&membership).await?;
     }
     Ok(MemberList { unchanged: !is_new, ..list(membership).await })
+}
+
+/// Removes a node whose disk has been destroyed, and the partitions that are lost with it. A repeated
+/// request looks for lost partitions again.
+///
+/// # Errors
+/// Returns `invalid-change` if the node is reachable and not leaving, if the control group needs it, or
+/// if the request does not confirm a loss.
+pub async fn forget(
+    membership: Arc<Membership>,
+    by: Arc<Caller>,
+    request: ForgetMember,
+) -> Result<MemberList, Problem> {
+    let ForgetMember { node, body } = request;
+    let topology = current(&membership).await?;
+    match topology.member(node).map(|member| member.state) {
+        // `order` removes a joining node immediately, and rejects an unknown one.
+        None | Some(MemberState::Joining) => {
+            return Box::pin(order(membership, by, node, MemberOperation::Leave, body.dry_run)).await;
+        }
+        // A leaving node may be reachable, because a compromised node may never hand over its replicas.
+        Some(MemberState::Up | MemberState::Draining) if present(&membership).contains(&node) => {
+            return Err(invalid(format!(
+                "node {node} is still reachable; stop it, or use `nethical node leave` instead"
+            )));
+        }
+        Some(_) => {}
+    }
+
+    // Validate all changes before the first one is committed, because none can be undone.
+    let losses = loss::assess(&membership, &topology, node).await?;
+    let lost = losses.iter().filter(|one| one.lost);
+    let mut changes: Vec<Change> = lost.map(|one| Change::PartitionLost { group: one.group, node }).collect();
+    let mut after = Topology::clone(&topology);
+    changes.iter().for_each(|change| after.fold(change));
+    let forgotten = Change::Became { node, state: MemberState::Lost };
+    let is_new = after.check(&forgotten).map_err(invalid)?;
+    if body.dry_run {
+        let moves = if is_new { placements::planned(&membership, &after, &forgotten) } else { Vec::new() };
+        return Ok(MemberList { losses, ..listed(&membership, moves) });
+    }
+    loss::check_confirmed(&losses, &body.confirm)?;
+
+    changes.extend(is_new.then_some(forgotten));
+    let unchanged = changes.is_empty();
+    for change in changes {
+        submit_change_as(&membership.control, &by.author(), ChangeRulesV1::Topology(change)).await?;
+    }
+    current(&membership).await?;
+
+    // The rebalancer also makes these changes, so a failure only delays them.
+    for change in loss::cleanup(&membership) {
+        let _ = commit(membership.control.clone(), by.clone(), ChangeRulesV1::Topology(change)).await;
+    }
+    Ok(MemberList { losses, unchanged, ..list(membership).await })
 }

@@ -192,6 +192,15 @@ impl Reports {
         Err(format!("without node {node}, partition {group} would lose its quorum: {why}"))
     }
 
+    /// Returns `true` if the replicas of a moving group show that it has a quorum without `node`. In a
+    /// joint configuration, a majority of all voters is not enough, so the group must also have a leader.
+    fn keeps_quorum(&self, group: GroupId, node: NodeId) -> bool {
+        let informed = self.of(group).filter(|(_, replica)| !replica.voters.is_empty());
+        let Some((_, best)) = informed.max_by_key(|(_, replica)| (replica.leads, replica.term)) else { return false };
+        let remaining = self.of(group).filter(|(of, _)| *of != node && best.voters.contains(of)).count();
+        (best.leads || !best.is_joint) && remaining * 2 > best.voters.len()
+    }
+
     fn view(&self, placement: &Placement, present: &BTreeSet<NodeId>) -> PartitionView {
         let group = placement.group;
         let leader = self.leader(placement.group);
@@ -284,6 +293,33 @@ pub(super) async fn check_quorum_without(membership: &Arc<Membership>, node: Nod
         .iter()
         .try_for_each(|placement| reports.check_quorum_without(placement, node, &drained))
         .map_err(invalid)
+}
+
+/// Why a Raft group has no quorum without a node that is being forgotten.
+pub(super) enum QuorumLoss {
+    /// A majority of the partition's voters will have been forgotten.
+    Permanent,
+    /// Other voters have faults, which the message describes.
+    Temporary(String),
+}
+
+/// Returns the open Raft groups that have no quorum without `node`.
+pub(super) async fn quorum_losses(
+    membership: &Arc<Membership>,
+    topology: &Topology,
+    node: NodeId,
+) -> Vec<(Placement, QuorumLoss)> {
+    let reports = Reports::collect_after_disk_test(membership).await;
+    let mut losses = Vec::new();
+    for placement in topology.groups.iter().filter(|placement| placement.is_open) {
+        let may_be_lost = placement.group.is_partition() && topology.may_lose_quorum(placement, node);
+        if may_be_lost && (placement.is_settled || !reports.keeps_quorum(placement.group, node)) {
+            losses.push((placement.clone(), QuorumLoss::Permanent));
+        } else if let Err(why) = reports.check_quorum_without(placement, node, &[]) {
+            losses.push((placement.clone(), QuorumLoss::Temporary(why)));
+        }
+    }
+    losses
 }
 
 /// Returns the moves that `change` would cause. Used for dry runs.
@@ -541,6 +577,17 @@ mod tests {
         let leader = (1, ReplicaV1 { behind: vec![(NodeId(3), 149)], ..replica(true, &[1, 2, 3], "") });
         assert!(spared(vec![leader, voter(3, "")], 2).expect_err("it is stuck").ends_with("149 entries behind"));
         assert!(second.expect_err("3 still votes").ends_with("node 3 is drained"));
+    }
+
+    #[test]
+    fn a_moving_group_keeps_its_quorum_only_if_a_majority_of_its_actual_voters_responds() {
+        let keeps = |replicas| reports(replicas).keeps_quorum(GROUP, NodeId(3));
+        let voter = |node| (node, replica(false, &[1, 2, 3], ""));
+        let learner = |node| (node, replica(false, &[], "is starting"));
+        let joint = |node| (node, ReplicaV1 { is_joint: true, ..replica(false, &[1, 2, 3, 4, 5], "") });
+        assert!(keeps(vec![voter(1), voter(2), learner(4)]), "an election is in progress");
+        assert!(!keeps(vec![voter(1), voter(3), learner(4), learner(5)]));
+        assert!(!keeps(vec![joint(1), joint(4), joint(5)]), "the old voters 1, 2 and 3 have no quorum");
     }
 
     #[test]

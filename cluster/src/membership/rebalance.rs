@@ -18,8 +18,8 @@ use nethical_protocol::{probe, sometimes};
 
 use crate::control::change::{change, propose_as_leader, topology_of};
 use crate::control::messages::ChangeRulesV1;
-use crate::membership::Membership;
 use crate::membership::placements::present;
+use crate::membership::{Membership, loss};
 use crate::replicas::leaders::{confirmed_leader, local_control_leader};
 use crate::rules::ControlCommandV1;
 use crate::rules::topology::TopologyChangeV1;
@@ -139,7 +139,8 @@ pub async fn run(membership: Arc<Membership>) {
         }
         let silent = absences.change(&topology, &present(&membership), replace_after, now);
         let blocked = || bootstraps.timed_out(&topology, now).map(|group| Change::PartitionDropped { group });
-        step(&membership, ended.or(silent).or_else(blocked)).await;
+        let cleanup = || loss::cleanup(&membership).into_iter().next();
+        step(&membership, ended.or(silent).or_else(blocked).or_else(cleanup)).await;
     }
 }
 

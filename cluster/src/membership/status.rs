@@ -18,7 +18,7 @@ use nethical_protocol::topology::{Member, Topology};
 
 use crate::membership::homes::as_reached;
 use crate::membership::placements::DISK_TEST_TIMEOUT;
-use crate::membership::{Membership, diagnosis, local_settings};
+use crate::membership::{Membership, diagnosis, local_settings, loss};
 use crate::runtime::report::{GroupReportV1, NodeReportV1, reports};
 
 /// The fault tolerance of a cluster or home that depends on a Raft group that makes no decisions.
@@ -77,7 +77,9 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
         nodes,
         groups,
     };
-    ClusterStatus { diagnosis: diagnosis::of(&status), ..status }
+    let mut status = ClusterStatus { diagnosis: diagnosis::of(&status), ..status };
+    loss::diagnose(membership, &mut status);
+    status
 }
 
 /// Collects the reports of the nodes. If a test write was pending, collects them once more when that
@@ -124,7 +126,7 @@ fn fault_tolerance(topology: &Topology, nodes: &[NodeStatus], groups: &[Partitio
         }
     };
     let mut homes = HomeStatus::all(&actual);
-    for home in homes.iter_mut().filter(|home| !home.partitions.is_empty()) {
+    for home in homes.iter_mut().filter(|home| !home.partitions.is_empty() && actual.lost_in(&home.name).is_empty()) {
         home.survival = describe(Some(home.name.as_str()), &home.partitions);
     }
     let partitions: Vec<GroupId> = homes.iter().flat_map(|home| home.partitions.iter().copied()).collect();

@@ -4,6 +4,7 @@
 //! The cluster carries out each change on its own. `--wait` only polls the progress, and fails over
 //! to other members if the contacted node stops responding.
 
+use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
@@ -11,8 +12,8 @@ use clap::{Args, Subcommand};
 use serde_json::Value;
 
 use nethical_protocol::api::{
-    DrainMember, DryRun, ForgetMember, GetStatus, ListMembers, MemberList, MemberView, MoveView, Operation,
-    RemoveMember, ReplaceMember, ReplaceRequest, UndrainMember,
+    DrainMember, DryRun, ForgetMember, ForgetRequest, GetStatus, ListMembers, MemberList, MemberView, MoveView,
+    Operation, RemoveMember, ReplaceMember, ReplaceRequest, UndrainMember,
 };
 use nethical_protocol::error::Code;
 use nethical_protocol::ids::{GroupId, NodeId};
@@ -22,6 +23,7 @@ use nethical_protocol::version::Release;
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::{Admin, refusal};
+use crate::connect::person::confirms;
 use crate::output::{self, Exit, ExitError, Format, numbers, stop};
 use crate::when;
 
@@ -85,10 +87,18 @@ pub enum MemberCommand {
     #[command(after_help = "The cluster rebuilds the node's replicas on other nodes and never accepts the node \
         again. Destroy the node's disk first, because the cluster cannot confirm that a dead node has deleted its data \
         and keys.\n\n\
-        Exits with 3 if the node is reachable and is not leaving, or if the remaining nodes cannot host all replicas \
-        of the cluster's data. For a stolen node, see docs/operations/stolen-node.md.\n\n\
-        Example:\n  nethical node forget 2 --wait")]
-    Forget(OrderArgs),
+        A partition (shard) is lost if a majority of its nodes is forgotten. If a partition that a tenant has used \
+        would have no quorum, the command names what is affected and asks for a confirmation.\n\n\
+        Exits with 3 if the node is reachable and is not leaving, or if a loss is not confirmed. For a stolen node, \
+        see docs/operations/stolen-node.md.\n\n\
+        Examples:\n  nethical node forget 2 --dry-run\n  nethical node forget 2 --wait")]
+    Forget {
+        #[command(flatten)]
+        order: OrderArgs,
+        /// Accept the loss of partitions without a confirmation prompt.
+        #[arg(long)]
+        yes: bool,
+    },
     /// Create, list and revoke the tokens with which new nodes join the cluster.
     #[command(subcommand)]
     Token(token::TokenCommand),
@@ -144,8 +154,9 @@ pub async fn run(command: MemberCommand, format: Format) -> anyhow::Result<()> {
             let body = ReplaceRequest { with: NodeId(with), dry_run: member.dry_run };
             order(&member, "replace", |node, _| ReplaceMember { node, body }, wait, format).await
         }
-        MemberCommand::Forget(OrderArgs { member, wait }) => {
-            order(&member, "forget", |node, body| ForgetMember { node, body }, wait, format).await
+        MemberCommand::Forget { order: OrderArgs { member, wait }, yes } => {
+            let body = ForgetRequest { dry_run: member.dry_run, confirm: confirmed_losses(&member, yes).await? };
+            order(&member, "forget", |node, _| ForgetMember { node, body }, wait, format).await
         }
         MemberCommand::Token(command) => token::run(command, format).await,
         MemberCommand::Tasks(endpoint) => tasks::list(&endpoint, format).await,
@@ -219,6 +230,26 @@ fn print_moves(moves: &[MoveView]) -> anyhow::Result<()> {
     output::print_table(&table, "no partition moves")
 }
 
+/// Returns the partitions whose loss the user accepts, with `--yes` or at a prompt. Without either, the
+/// cluster refuses a request that needs a confirmation, and describes the losses.
+async fn confirmed_losses(args: &MemberArgs, yes: bool) -> anyhow::Result<Vec<GroupId>> {
+    if args.dry_run || !(yes || std::io::stdin().is_terminal()) {
+        return Ok(Vec::new());
+    }
+    let admin = args.endpoint.connect()?;
+    let body = ForgetRequest { dry_run: true, confirm: Vec::new() };
+    let mut losses = send(&admin, ForgetMember { node: NodeId(args.id), body }).await?.losses;
+    losses.retain(|loss| loss.needs_confirmation);
+
+    if !yes && !losses.is_empty() {
+        losses.iter().for_each(|loss| output::remark(&loss.description));
+        if !confirms(&format!("Forget node {}? This cannot be undone.", args.id)) {
+            return Err(stop(Exit::Refused, "nothing has changed; use --yes to skip this prompt"));
+        }
+    }
+    Ok(losses.iter().map(|loss| loss.group).collect())
+}
+
 /// Sends a membership operation for one node and prints the result. If `wait` is set, first waits
 /// up to that many seconds for the operation to complete.
 async fn order<O: Operation<Response = MemberList>>(
@@ -232,6 +263,7 @@ async fn order<O: Operation<Response = MemberList>>(
     let node = NodeId(args.id);
     let mut found = send(&admin, operation(node, DryRun { dry_run: args.dry_run })).await?;
     output::remark_if_unchanged(found.unchanged);
+    found.losses.iter().for_each(|loss| output::remark(&format!("warning: {}", loss.description)));
     if let Some(region) = emptied_region(&found, node).filter(|_| verb == "leave") {
         output::remark(&format!("node {node} is the last node in {region}, so no replicas will remain there"));
     }
@@ -265,6 +297,9 @@ fn emptied_region(found: &MemberList, node: NodeId) -> Option<&str> {
 fn describe_change(found: &MemberList, node: NodeId, verb: &str, dry_run: bool, waited: bool) -> String {
     let state = found.members.iter().find(|view| view.member.node == node).map(|view| view.member.state);
     match (dry_run, state) {
+        (true, _) if found.losses.iter().any(|loss| loss.needs_confirmation) => {
+            format!("node {node}: `{verb}` needs a confirmation, because data may be lost; nothing has changed")
+        }
         (true, _) if found.moves.is_empty() => format!("node {node}: `{verb}` would be accepted; nothing has changed"),
         (true, _) => {
             format!("node {node}: `{verb}` would be accepted and would move {} partitions:", found.moves.len())

@@ -38,9 +38,10 @@ operations! {
     /// Remove a dead member whose disk has been destroyed.
     ///
     /// Its replicas are rebuilt on other members. The cluster does not wait for the node to delete
-    /// its data, and rejects the node if it comes back. The request is refused if the node is
-    /// reachable.
-    ForgetMember: POST "/v1/members/{node}/forget" (node: NodeId) body: OptionalJson DryRun, -> MemberList,
+    /// its data, and rejects the node if it comes back. A partition that can never have a quorum again
+    /// is lost. A dry run returns the affected partitions in `losses`. The request is refused if one of
+    /// them has not been confirmed, or if the node is reachable and is not leaving.
+    ForgetMember: POST "/v1/members/{node}/forget" (node: NodeId) body: OptionalJson ForgetRequest, -> MemberList,
         Operate in cluster;
 
     /// Remove a member and move its replicas to a specific replacement node.
@@ -68,6 +69,31 @@ operations! {
 pub struct DryRun {
     /// If true, validate the change and show its result without applying it.
     pub dry_run: bool,
+}
+
+/// A request to forget a member.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ForgetRequest {
+    /// If true, validate the change and show its result without applying it.
+    pub dry_run: bool,
+    /// The partitions whose loss the caller accepts. It must include each partition for which a dry run
+    /// returns `needs_confirmation`.
+    pub confirm: Vec<GroupId>,
+}
+
+/// A partition that has no quorum without a member that is being forgotten.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PartitionLoss {
+    /// The partition's id.
+    #[serde(rename = "partition")]
+    pub group: GroupId,
+    /// True if the partition is lost. Otherwise, it recovers once its other nodes do.
+    pub lost: bool,
+    /// False if no tenant has used the partition's home.
+    pub needs_confirmation: bool,
+    /// Names the partition's home and tenants, and states whether the backup covers them.
+    pub description: String,
 }
 
 /// A request to replace a member.
@@ -157,6 +183,9 @@ pub struct MemberList {
     /// Moves that are in progress or planned, or the moves that a dry run predicts. Empty if the
     /// cluster is balanced.
     pub moves: Vec<MoveView>,
+    /// In the response to forgetting a member, the partitions that have no quorum without it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<PartitionLoss>,
     /// True in the response to a change if the node was already in the requested state.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unchanged: bool,
@@ -172,9 +201,6 @@ pub enum MemberOperation {
     Undrain,
     /// Moves all replicas to other nodes, then removes the node from the cluster permanently.
     Leave,
-    /// Removes a dead node whose disk has been destroyed, without waiting for it to delete its
-    /// data.
-    Forget,
     /// Like `Leave`, but moves the replicas to a specific member.
     Replace {
         /// The member that takes over the replicas.

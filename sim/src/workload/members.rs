@@ -166,7 +166,10 @@ impl Workload {
     /// Declares a node permanently lost, although it may still be running. The node must learn of
     /// its removal as soon as it reaches the other nodes.
     async fn forget(&self, node: NodeId, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
-        self.order_member(node.0, MemberOperation::Forget, rng).await?;
+        let forgotten = self.administer(rng, move |service| async move {
+            service.execute(ForgetMember { node, body: ForgetRequest::default() }).await
+        });
+        forgotten.await?;
         sometimes!(self.fleet.node(node).is_some(), "a node was declared lost while it ran");
         self.await_removal(node).await;
         Ok(())
@@ -232,7 +235,6 @@ impl Workload {
                 MemberOperation::Drain => service.execute(DrainMember { node, body }).await,
                 MemberOperation::Undrain => service.execute(UndrainMember { node, body }).await,
                 MemberOperation::Leave => service.execute(RemoveMember { node, body }).await,
-                MemberOperation::Forget => service.execute(ForgetMember { node, body }).await,
                 MemberOperation::Replace { with } => {
                     service.execute(ReplaceMember { node, body: ReplaceRequest { with, dry_run: false } }).await
                 }

@@ -37,6 +37,7 @@ fn after_the_runbook_a_stolen_node_opens_no_new_backup_and_authenticates_nowhere
     let join =
         |token: &str| format!("NETHICAL_JOIN_ADDRESS={} NETHICAL_JOIN_TOKEN=$(cat {token})", peer_address(&hosts[0]));
     machines.start_with("n4", &format!("{} {}", node_variables("n4", &hosts[3]), join("old-token")));
+    machines.until(r#"nethical node list -o json | grep -c '"state": "up"' | sed 's/$/ members/'"#, "4 members");
     machines.until("nethical node forget 3 && echo removed", "removed");
     machines
         .until("nethical cluster rotate-keys --new-ca new-ca.pem --new-recovery-key new-key", "a restore now needs");

@@ -35,6 +35,7 @@ fn members(views: Vec<MemberView>) -> MemberList {
         epoch: 3,
         members: views,
         moves: vec![MoveView { group: GroupId(5), from, to, step, waiting_for }],
+        losses: Vec::new(),
         unchanged: false,
     }
 }

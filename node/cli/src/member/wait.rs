@@ -87,6 +87,9 @@ pub fn held(found: &MemberList, node: NodeId) -> Option<String> {
     if left == 0 {
         return Some(format!("node {node} no longer hosts any partitions and is about to leave"));
     }
+    if view.member.state == MemberState::Lost && found.moves.is_empty() {
+        return Some(format!("no node can take over the {left} partitions of node {node}; add a node"));
+    }
     let own = found.moves.iter().find(|one| one.from.contains(&node));
     let why = own.map_or("the next partition will start moving soon".to_owned(), |one| {
         format!("partition {}: {}", one.group, one.waiting_for)

@@ -207,6 +207,7 @@ mod tests {
                 epoch: 0,
                 members: nodes.iter().map(view).collect(),
                 moves,
+                losses: Vec::new(),
                 unchanged: false,
             },
             status: ClusterStatus {
