@@ -124,6 +124,7 @@ pub fn register(membership: &Arc<Membership>, handlers: &mut Handlers) {
         .on(async |membership, _, ListHomes {}| Ok(homes::list(&membership)))
         .on(homes::create)
         .on(homes::change)
+        .on(homes::delete)
         .on(|membership, _, ListPartitions { query }| placements::list(membership, query))
         .on(|membership, by, MovePartition { partition: group, body: MoveRequest { to, from, dry_run } }| {
             placements::order(membership, by, group, Move { to, from }, dry_run)

@@ -1,4 +1,4 @@
-//! Lists, creates and updates homes, and compares a node's configuration with the settings of its
+//! Lists, creates, updates and deletes homes, and compares a node's configuration with the settings of its
 //! region's home. A *home* is a named set of partitions that is led from one region. Its
 //! *residency* lists the regions that its data must stay in, and its *survival goal* is the failure
 //! (of a zone or a region) that it must tolerate.
@@ -9,7 +9,8 @@
 
 use std::sync::Arc;
 
-use nethical_protocol::api::{ChangeHome, CreateHome, HomeList};
+use nethical_protocol::api::{ChangeHome, CreateHome, DeleteHome, HomeList};
+use nethical_protocol::control::ControlAck;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::NodeId;
@@ -18,7 +19,7 @@ use nethical_protocol::topology::home::{HomeSpec, SurvivalGoal};
 use nethical_protocol::topology::presets::residency_text;
 use nethical_protocol::topology::{Change, Topology};
 
-use crate::control::change::submit_change_as;
+use crate::control::change::{commit, submit_change_as};
 use crate::control::messages::ChangeRulesV1;
 use crate::membership::Membership;
 use crate::membership::placements::{current, present};
@@ -54,6 +55,11 @@ pub async fn change(membership: Arc<Membership>, by: Arc<Caller>, request: Chang
     let old = current(&membership).await?.expect_home(&request.name).map_err(invalid)?.spec.clone();
     let before = Box::new(old.clone());
     order(&membership, &by, request.body.applied_to(old), |spec| Change::HomeChanged { before, spec }).await
+}
+
+/// Deletes a home. The control group refuses this while a tenant uses the home.
+pub async fn delete(membership: Arc<Membership>, by: Arc<Caller>, request: DeleteHome) -> Result<ControlAck, Problem> {
+    commit(membership.control.clone(), by, ChangeRulesV1::Topology(Change::HomeDeleted { name: request.name })).await
 }
 
 /// Submits a home's settings to the control group, which validates and records them. Returns the
@@ -110,6 +116,10 @@ impl Membership {
 
 fn warning(topology: &Topology, node: NodeId, configured: &HomeSpec) -> Option<String> {
     let Some(recorded) = of_region(topology, &configured.region) else {
+        let is_vacated = topology.former_homes.values().any(|former| former.region == configured.region);
+        if is_vacated || topology.was_home_deleted(&configured.name) {
+            return None;
+        }
         let why = topology.check(&Change::HomeCreated(configured.clone())).err();
         let why = why.map_or_else(|| " yet".to_owned(), |why| format!(": {why}"));
         return Some(format!("region {} has no home{why}", configured.region));
@@ -228,6 +238,13 @@ mod tests {
         let configured = HomeSpec { survive: Some(SurvivalGoal::Zone), ..HomeSpec::of_region("c") };
         let told = warning(&topology(), NodeId(3), &configured).expect("it has no zones");
         assert!(told.starts_with("region c has no home: home c cannot survive the loss of a zone"), "{told}");
+    }
+
+    #[test]
+    fn a_region_whose_home_was_deleted_causes_no_warning() {
+        let mut topology = topology();
+        topology.fold(&Change::HomeDeleted { name: "a".to_owned() });
+        assert_eq!(warning(&topology, NodeId(1), &resident()), None);
     }
 
     #[test]

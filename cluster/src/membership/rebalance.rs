@@ -144,8 +144,8 @@ pub async fn run(membership: Arc<Membership>) {
     }
 }
 
-/// Reports the round-trip times from this node's region to the other regions. If the region has no
-/// home (a set of partitions led from that region), this function then creates one. Only the first
+/// Reports the round-trip times from this node's region to the other regions. If the region has never
+/// had a home (a set of partitions led from that region), this function then creates one. Only the first
 /// reachable node of each region does this.
 async fn report_region(membership: &Arc<Membership>) {
     let topology = membership.topology.now();
@@ -160,8 +160,7 @@ async fn report_region(membership: &Arc<Membership>) {
         return;
     }
     let round_trips_ms = membership.round_trips.corrections(&topology, options.node);
-    let has_home =
-        topology.homes.iter().any(|home| home.spec.name == options.home.name || home.spec.region == options.region());
+    let has_home = topology.has_had_home(&options.home.name, options.region());
     let report = match round_trips_ms.is_empty() {
         false => Change::Measured { node: options.node, round_trips_ms },
         true if has_home => return,

@@ -267,6 +267,7 @@ impl Authors {
             Change::HomeCreated(spec) | Change::HomeChanged { spec, .. } => {
                 self.set(Item::Home(spec.name.clone()), revised);
             }
+            Change::HomeDeleted { name } => self.forget(&Item::Home(name.clone())),
             // A restored cluster has new nodes, which may reuse the ids.
             Change::Restored(_) => {
                 let nodes = self.items.keys().filter(|item| matches!(***item, Item::Node(_)));

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
-use crate::control::Redaction;
+use crate::control::{ControlAck, Redaction};
 use crate::settings::privacy::PrivacyMode;
 use crate::settings::tiers::TierSchedule;
 use crate::status::HomeStatus;
@@ -23,7 +23,7 @@ operations! {
     ///
     /// Tenants can use the home once it has a partition. The request is refused if the home's
     /// region has no nodes, or if the nodes cannot satisfy the home's requirements for data
-    /// residency and fault tolerance. A home cannot be removed.
+    /// residency and fault tolerance.
     CreateHome: POST "/v1/homes" body: Json HomeSpec, -> HomeStatus, Operate in cluster;
 
     /// Change the settings of a home (a named set of partitions).
@@ -32,6 +32,13 @@ operations! {
     /// refused if it would remove a region in which the home may store data, or if the nodes cannot
     /// provide the requested fault tolerance.
     ChangeHome: PUT "/v1/homes/{name}" (name: String) body: Json HomeChange, -> HomeStatus, Operate in cluster;
+
+    /// Delete a home (a named set of partitions) that no tenant uses.
+    ///
+    /// Its partitions are deleted from the nodes and from the backup, including the audit records of
+    /// its former tenants. The home is not created again automatically. A cluster's only home cannot
+    /// be deleted.
+    DeleteHome: DELETE "/v1/homes/{name}" (name: String) -> ControlAck, Operate in cluster;
 }
 
 /// The homes of a cluster.

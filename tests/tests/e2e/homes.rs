@@ -90,6 +90,9 @@ fn a_home_is_created_used_and_widened_and_invalid_settings_are_refused_with_a_re
     until("copies in the other regions", || nodes_of(&cluster, "us")[0][2].is_u64());
     let trail = cluster.get(1, "/v1/audit/entries?kind=control").expect("a page").to_string();
     assert!(trail.contains("home us updated with no residency restriction"), "{trail}");
+
+    let (code, _, stderr) = run(&cluster, "cluster home delete us --yes");
+    assert!(code == 3 && stderr.contains("is used by tenant shop"), "{code}: {stderr}");
 }
 
 #[test]

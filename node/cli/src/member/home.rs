@@ -1,7 +1,7 @@
-//! `nethical cluster home`: lists, creates and changes homes. A home is a named set of partitions
-//! whose leaders are in one region.
+//! `nethical cluster home`: lists, creates, changes and deletes homes. A home is a named set of
+//! partitions whose leaders are in one region.
 
-use nethical_protocol::api::{ChangeHome, CreateHome, HomeChange, HomeList, ListHomes};
+use nethical_protocol::api::{ChangeHome, CreateHome, DeleteHome, HomeChange, HomeList, ListHomes};
 use nethical_protocol::control::Redaction;
 use nethical_protocol::settings::privacy::PrivacyMode;
 use nethical_protocol::status::HomeStatus;
@@ -14,7 +14,7 @@ use crate::one_of;
 /// How long to wait until the first partition of a new home can serve requests.
 const OPEN_WAIT: Duration = Duration::from_secs(120);
 
-/// List, create and change homes (named sets of partitions).
+/// List, create, change and delete homes (named sets of partitions).
 #[derive(Debug, Subcommand)]
 pub enum HomeCommand {
     /// List homes (where agents' data is kept) and their fault tolerance.
@@ -24,7 +24,7 @@ pub enum HomeCommand {
     #[command(after_help = "A home determines where its agents' actions are decided and stored. It is a named set of \
         partitions (shards) whose leaders are in one region. The command waits until tenants can use the new home. \
         Every region already has a home with the same name as the region. Create another home for tenants that need \
-        different settings. A home cannot be removed. You can add regions to its --residency later, but you cannot \
+        different settings. You can add regions to its --residency later, but you cannot \
         remove regions. Tier ages that you omit are copied from the region's first home.\n\n\
         Exits with 3 if the region has no nodes, or if the cluster lacks the nodes that the requested settings \
         need.\n\n\
@@ -55,6 +55,20 @@ pub enum HomeCommand {
         region: Option<String>,
         #[command(flatten)]
         home: HomeArgs,
+    },
+    /// Delete a home that no tenant uses.
+    #[command(after_help = "The home's partitions (shards) are deleted from the nodes and from the backup, including \
+        the audit records of its former tenants. The home is not created again automatically.\n\n\
+        Exits with 3 if a tenant uses the home, or if it is the cluster's only home.\n\n\
+        Example:\n  nethical cluster home delete eu-west-1")]
+    Delete {
+        /// Name of the home.
+        name: String,
+        /// Skip the confirmation prompt, which appears only in a terminal.
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
     },
 }
 
@@ -138,6 +152,7 @@ pub async fn run(command: HomeCommand, format: Format) -> anyhow::Result<()> {
             let found = endpoint.call(ListHomes {}).await?;
             return format.print(&found, || print_homes(&found.homes));
         }
+        HomeCommand::Delete { name, yes, endpoint } => return delete(name, yes, &endpoint, format).await,
         HomeCommand::Create { region, home } => create(region, &home).await?,
         HomeCommand::Set { region, home } => {
             let (admin, _) = home.connect().await?;
@@ -168,6 +183,17 @@ async fn create(region: String, args: &HomeArgs) -> anyhow::Result<HomeStatus> {
     };
     let found = wait::until(ServerPool::new(admin, &members), ListHomes {}, Instant::now() + OPEN_WAIT, why).await?;
     Ok(HomeStatus { unchanged: created.unchanged, ..found.homes.into_iter().find(is_open).unwrap_or(created) })
+}
+
+async fn delete(name: String, yes: bool, endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
+    let question = format!("Delete home {name} with the audit records of its former tenants? This cannot be undone.");
+    if !yes && std::io::stdin().is_terminal() && !confirms(&question) {
+        return Err(stop(Exit::Refused, "nothing was deleted; use --yes to skip this prompt"));
+    }
+    let line = format!("home {name} is deleted; the nodes delete its data in the background");
+    let ack = send(&endpoint.connect()?, DeleteHome { name }).await?;
+    output::remark_if_unchanged(ack.unchanged);
+    format.line(&ack, &line)
 }
 
 /// Prints a table of homes.
