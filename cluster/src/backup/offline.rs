@@ -318,6 +318,10 @@ impl Offline {
                 verified => reports.push(report(group, verified)),
             }
         }
+        for lost in topology.lost_partitions() {
+            let result = if lost.in_backup { "lost, and not verified" } else { "lost, and not in the backup" };
+            reports.push(GroupReport { partition: lost.group, entries: 0, result: result.to_owned(), ok: true });
+        }
         self.repository.check_key_records().await?;
         Ok(reports)
     }
