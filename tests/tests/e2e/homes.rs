@@ -95,6 +95,73 @@ fn a_home_is_created_used_and_widened_and_invalid_settings_are_refused_with_a_re
     assert!(code == 3 && stderr.contains("is used by tenant shop"), "{code}: {stderr}");
 }
 
+/// Starts three nodes with the home `solo`, whose only replica is on node 2. Its residency also allows
+/// node 1. Returns the cluster and the home's partition.
+fn with_unreplicated_home() -> (Cluster, Value) {
+    let cluster = Cluster::start_three_nodes().expect("a cluster");
+    homes_when_whole(&cluster);
+    let home = succeed(&cluster, "cluster home create solo --region eu-west-1 --residency eu-west-1,us-east-1");
+    assert_eq!(nodes_of(&cluster, "solo"), [json!([2])]);
+    (cluster, home["partitions"][0].clone())
+}
+
+/// Checks that the operations that involve all partitions complete.
+fn administer(cluster: &Cluster) {
+    for line in ["hold place --all --reason test", "hold lift --all", "cluster rotate-keys", "cluster checksum"] {
+        until(line, || run(cluster, line).0 == 0);
+    }
+}
+
+#[test]
+#[ignore = "slow: waits for a node to be unreachable and for a new partition"]
+fn slow_an_unused_home_that_is_lost_starts_again_and_can_be_deleted() {
+    let (cluster, lost) = with_unreplicated_home();
+    cluster.kill(2).expect("it ends");
+
+    until("the removal", || run(&cluster, "node forget 2").0 == 0);
+    until("a healthy cluster", || run(&cluster, "status").0 == 0);
+    administer(&cluster);
+    until("a new partition", || run(&cluster, "tenant put shop --home solo").0 == 0);
+    until("a decision", || decided_by(&cluster, "clerk").is_some_and(|group| lost != group));
+
+    succeed(&cluster, "tenant delete shop --yes");
+    succeed(&cluster, "cluster home delete solo --yes");
+    assert!(nodes_of(&cluster, "solo").is_empty());
+    until("the deletion of its replica", || {
+        let members = cluster.get(1, "/v1/members").expect("the members");
+        members["members"][0]["pending_deletions"].is_null()
+    });
+    until("a valid audit trail", || run(&cluster, "audit verify").0 == 0);
+}
+
+#[test]
+#[ignore = "slow: waits for a node to be unreachable and for a new partition"]
+fn slow_a_used_home_that_is_lost_fails_closed_until_its_tenants_are_deleted() {
+    let (cluster, lost) = with_unreplicated_home();
+    succeed(&cluster, "tenant put shop --home solo");
+    assert_eq!(decided_by(&cluster, "clerk"), lost.as_u64());
+    cluster.kill(2).expect("it ends");
+
+    until("a request for confirmation", || {
+        let (status, refusal) = cluster.post(1, "/v1/members/2/forget", b"{}").expect("an answer");
+        status == 422 && refusal["detail"].as_str().is_some_and(|why| why.contains("is used by tenant shop"))
+    });
+    until("the removal", || run(&cluster, "node forget 2 --yes").0 == 0);
+
+    let action = json!({ "tenant": "shop", "agent_id": "clerk", "kind": "tool_call", "name": "search" });
+    let (_, refusal) = cluster.post(1, "/v1/decisions", action.to_string().as_bytes()).expect("an answer");
+    assert_eq!(refusal["code"], "partition-lost", "{refusal}");
+    let page = cluster.get(1, "/v1/audit/entries?tenant=shop").expect("a page");
+    assert_eq!(page["missing_partitions"], json!([lost]));
+    administer(&cluster);
+
+    let (code, status, _) = run(&cluster, "status");
+    assert!(code != 0 && status["next_command"] == "nethical tenant delete shop", "{status}");
+    succeed(&cluster, "tenant delete shop --yes");
+    until("a healthy cluster", || run(&cluster, "status").0 == 0);
+    until("a new partition", || run(&cluster, "tenant put bank --home solo").0 == 0);
+}
+
 #[test]
 fn editing_the_residency_in_the_configuration_moves_nothing_and_causes_a_warning() {
     let mut cluster = Cluster::start_three_nodes().expect("a cluster");
