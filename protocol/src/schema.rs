@@ -52,7 +52,7 @@ words! {
         HookBypassed, Tampering
     }
     ApprovalState { Pending, Approved, Denied, Expired, Used, Closed }
-    BodyState { Erased, Expired, Unavailable }
+    BodyState { Erased, Expired, Unavailable, Corrupt }
     BundleState { Active, Previous, Stored }
     EntryKind {
         Decision, Control, HoldPlaced, HoldLifted, EraOpened, ReservationEnded, ApprovalDecided, DenialsRepeated,

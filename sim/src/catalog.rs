@@ -138,10 +138,8 @@ pub const PLANTED: &[(&str, &str)] = &[
     ("legal-hold-id-from-revision", "A repeated request for a legal hold returns the id of the newest legal hold."),
     ("idle-log-time-stops", "An idle partition does not advance its log time, so expired record bodies stay on disk."),
     ("busy-segment-backs-off", "Offloading a busy segment is retried only after the long backoff for a corrupt file."),
-    (
-        "reader-times-out-early",
-        "A query reports record bodies as unavailable instead of waiting for a leadership transfer.",
-    ),
+    ("reader-times-out-early", "A query reports a partition as missing instead of waiting for a leadership transfer."),
+    ("read-without-barrier", "A reader assumes that the local replica has all committed audit records."),
     (
         "destroyed-kek-accepted",
         "A node stores a delayed copy of a key-encryption key that it has reported as destroyed.",

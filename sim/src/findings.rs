@@ -75,7 +75,7 @@ pub async fn gather<'a>(plan: &'a Plan, workload: &Workload, rng: &mut ChaCha12R
         }
         if let Some(reader) = reader {
             let before_ns = log_time(fleet, group);
-            match read_entries(&reader, group).await {
+            match read_pages(&reader, group, true).await {
                 Ok(read) => entries.extend(read),
                 Err(why) => fleet.watch().violated("audit-reads", format!("a query of partition {group}: {why}")),
             }
@@ -223,7 +223,14 @@ async fn read_cluster_logs(fleet: &Fleet) -> BTreeMap<NodeId, Vec<Vec<u8>>> {
 /// # Errors
 /// Fails if a request fails or a page is incomplete.
 pub async fn read_entries(running: &RunningNode, group: GroupId) -> Result<Vec<Entry>, String> {
-    let mut entries = Vec::new();
+    read_pages(running, group, false).await
+}
+
+/// Like [`read_entries`], but can accept provisional entries, so that the log of a partition without a
+/// leader is checked too. Their bodies are unavailable, which the `erasure` check reports.
+async fn read_pages(running: &RunningNode, group: GroupId, accepts_provisional: bool) -> Result<Vec<Entry>, String> {
+    let mut entries: Vec<Entry> = Vec::new();
+    let mut provisional: Vec<Entry> = Vec::new();
     let mut cursor = None;
     loop {
         let query = EntryQuery {
@@ -234,11 +241,18 @@ pub async fn read_entries(running: &RunningNode, group: GroupId) -> Result<Vec<E
             ..EntryQuery::default()
         };
         let page = running.execute(ListEntries { query }).await.map_err(|problem| problem.to_string())?;
-        if !page.missing_partitions.is_empty() {
+        let is_provisional = accepts_provisional && !page.provisional_entries.is_empty();
+        if !page.missing_partitions.is_empty() && !is_provisional {
             return Err("the partition did not respond".to_owned());
         }
+        // The provisional entries start again after the last complete entry.
+        if !page.entries.is_empty() {
+            provisional.clear();
+        }
         entries.extend(page.entries.into_iter().map(entry_of));
+        provisional.extend(page.provisional_entries.into_iter().map(entry_of));
         if !page.more {
+            entries.append(&mut provisional);
             return Ok(entries);
         }
         cursor = Some(page.cursor);

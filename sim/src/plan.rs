@@ -409,7 +409,7 @@ pub enum AdminOpKind {
         /// Duration, in milliseconds.
         for_ms: u64,
     },
-    /// Like [`AdminOpKind::Read`], but an unavailable body is a violation. Use it only in plans in
+    /// Like [`AdminOpKind::Read`], but a missing partition is a violation. Use it only in plans in
     /// which no partition is without a leader for more than a few seconds.
     ReadAvailable {
         /// Duration, in milliseconds.

@@ -116,7 +116,7 @@ const LIVENESS_CHECKS: [&str; 3] = ["liveness", "convergence", "restart"];
 /// fragment of the message. The replica cannot serve inclusion proofs. Audit record bodies are also
 /// unreadable, because only a leader decrypts them and the stopped Raft group has no leader.
 const HAS_NOTHING: [(&str, &str); 3] =
-    [("proofs", "there is no decision"), ("erasure", "in state unavailable"), ("erasure", "report from the leader")];
+    [("proofs", "has no reachable leader"), ("erasure", "in state unavailable"), ("erasure", "report from the leader")];
 
 impl Scenario {
     /// Returns the plan for a seed.

@@ -198,7 +198,7 @@ async fn read_scope(approvals: &Approvals, id: DecisionId) -> Result<GrantScope,
         Some(Opened::Erased) => Err(GrantScopeState::Erased),
         Some(Opened::Expired) => Err(GrantScopeState::Expired),
         Some(Opened::Unavailable(why)) => Err(unavailable(why)),
-        Some(Opened::None) | None => Err(GrantScopeState::Unavailable),
+        Some(Opened::None | Opened::Corrupt) | None => Err(GrantScopeState::Unavailable),
     }
 }
 

@@ -113,8 +113,7 @@ pub(super) async fn check_not_own(
     let (_, body) = recorded(&approvals.reader, id).await?;
     let Some(BodyV1::Decision { action, seen, .. }) = body else {
         return Err(forbidden(format!(
-            "the user of action {id} cannot be checked, because its record is erased or unavailable; deny the action, \
-             or try again when the record is readable"
+            "the user of action {id} cannot be checked, because its record is no longer readable; deny the action"
         )));
     };
     let tenant = approvals.rules.tenant(&action.tenant)?;

@@ -28,7 +28,7 @@ use nethical_protocol::size::{PageBudget, encoded_bytes};
 use crate::approvals::messages::{ApprovalsRequestV1, ResolveApprovalRequestV1};
 use crate::approvals::{Approvals, leader, user_message};
 use crate::audit::reader::details::{describe_sources, read_one};
-use crate::audit::reader::entry::recorded;
+use crate::audit::reader::entry::{recorded, recorded_so_far};
 use crate::audit::reader::summary;
 use crate::decide::actor::grants::target_digests;
 use crate::replicas::leaders::{call_leader, call_leaders, read_leader};
@@ -306,7 +306,8 @@ async fn approval_view(
         replayed: false,
     };
     let mut body_bytes = 0;
-    if let Ok((decision, body)) = recorded(&approvals.reader, id).await {
+    if let Ok((decision, body)) = recorded_so_far(&approvals.reader, id).await {
+        let body = body.body();
         view.reasons = decision.map(|decision| decision.reasons).unwrap_or_default();
         if let Some(body @ BodyV1::Decision { action, .. }) = &body {
             view.tenant = Some(action.tenant.clone());

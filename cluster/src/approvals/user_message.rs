@@ -39,7 +39,6 @@ pub(super) async fn find(reader: &Arc<AuditReader>, id: DecisionId, approval: &A
         ..Filter::default()
     };
     let mut records = query::before(reader, id.log.group, id.leaf_index + 1, filter, RECORDS_MAX).await?;
-    // A replica that lacks the action may also lack the latest message.
     if records.first()?.leaf.leaf_index != id.leaf_index {
         return None;
     }

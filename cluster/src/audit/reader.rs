@@ -1,4 +1,5 @@
-//! Reads audit records from the local replica or from another node.
+//! Reads audit records from the local replica or from another node. No reader concludes that a record
+//! does not exist without passing the read [`barrier`].
 //!
 //! A restore can leave gaps in a log ([`LostRecords`]). [`AuditReader::leaves`] skips them, so a
 //! caller that continues at [`LeafBatch::next`] sees every surviving record. Searches and statistics
@@ -24,9 +25,10 @@ use nethical_protocol::limits::FRAME_BYTES_MAX;
 use nethical_protocol::probe;
 
 use crate::api::Handlers;
+use crate::audit::reader::barrier::CommittedSizes;
 use crate::audit::reader::messages::{
-    LeavesRequestV1, LeavesV1, OpenBodiesRequestV1, OpenBodiesResponseV1, RevealRequestV1, RevealResponseV1,
-    SearchRequestV1,
+    CommittedRequestV1, CommittedResponseV1, LeavesRequestV1, LeavesV1, OpenBodiesRequestV1, OpenBodiesResponseV1,
+    RevealRequestV1, RevealResponseV1, SearchRequestV1,
 };
 use crate::decide::actor::pseudonym;
 use crate::decide::keys::Keys;
@@ -38,6 +40,7 @@ use crate::runtime::problem::not_found;
 use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
+pub mod barrier;
 pub mod details;
 pub mod entry;
 pub mod messages;
@@ -74,6 +77,8 @@ pub struct AuditReader {
     pub index_cache: IndexCache,
     /// Full-text indexes for the tenants that have enabled text search.
     pub texts: TextIndexes,
+    /// The results of the latest read barriers.
+    pub committed_sizes: CommittedSizes,
 }
 
 /// An audit record as read from storage, with its body still encrypted.
@@ -93,7 +98,7 @@ pub struct LeafBatch {
     /// The lost range that contains the requested index. If it is set, `records` is empty.
     pub lost: Option<LostRecords>,
     /// The index at which to continue. After a gap, it can be past the requested range. It equals
-    /// the requested index if no record is available there.
+    /// the requested index if the log ends there.
     pub next: u64,
 }
 
@@ -190,6 +195,12 @@ where
     Ok(low)
 }
 
+/// Returns the error for a committed record that no reachable replica has provided.
+pub(crate) fn not_replicated(group: GroupId, index: u64) -> Problem {
+    let detail = format!("no reachable replica of partition {group} has provided audit record {index}; try again");
+    Problem::new(Code::NotReady, detail).retry_after_ms(200)
+}
+
 /// Converts an I/O error from reading an audit log into an API error. An unreachable object store
 /// results in the retryable error `not-ready`.
 pub(crate) fn unreadable(group: GroupId, error: &std::io::Error) -> Problem {
@@ -259,9 +270,10 @@ impl AuditReader {
         Ok(Some(self.leaf(group, index).await?.0))
     }
 
-    /// Returns the number of leaves in a group's log, including lost ones.
+    /// Returns the [committed size](barrier::committed_size) of a log that this node may read.
     pub async fn size(&self, group: GroupId) -> Result<u64, Problem> {
-        Ok(self.read(group, u64::MAX - 1, 1, |_| true).await?.size)
+        self.replicas.residency().check_partition(group)?;
+        barrier::committed_size(&self.replicas, group).await
     }
 
     /// Reads up to `count` leaves with their bodies, preferring the local replica. Other nodes are
@@ -271,19 +283,21 @@ impl AuditReader {
     ///
     /// # Errors
     /// Returns `residency-redirect` if data residency does not allow this node to read the group's
-    /// records.
+    /// records, and a retryable error if the first leaf may exist but no replica provided it.
     pub async fn leaves(&self, group: GroupId, from: u64, count: u64) -> Result<LeafBatch, Problem> {
         if let Some(lost) = self.lost_at(group, from) {
             return Ok(LeafBatch { records: Vec::new(), lost: Some(lost), next: lost.last + 1 });
         }
-        let found = self.read(group, from, count, |found| !found.records.is_empty() || from >= found.size).await?;
+        if count == 0 {
+            return Ok(LeafBatch { records: Vec::new(), lost: None, next: from });
+        }
+        let found = self.read(group, from, count).await?;
         let next = from + found.records.len() as u64;
         Ok(LeafBatch { records: found.records, lost: None, next })
     }
 
-    /// Like [`Self::leaves`], but reads a single record whose id the caller already has. The local
-    /// replica may be a follower that has not applied that record yet. The other replicas are
-    /// therefore queried even if the index is past the end of the local log.
+    /// Like [`Self::leaves`], but reads a single record. The result has no record if `index` is past
+    /// the committed end of the log.
     ///
     /// # Errors
     /// Returns `not-found` if the record is permanently lost.
@@ -291,7 +305,7 @@ impl AuditReader {
         if let Some(lost) = self.lost_at(group, index) {
             return Err(Problem::new(Code::NotFound, lost.to_string()));
         }
-        self.read(group, index, 1, |found| !found.records.is_empty()).await
+        self.read(group, index, 1).await
     }
 
     /// Returns the lost range that contains record `index`, if there is one.
@@ -300,26 +314,20 @@ impl AuditReader {
         ranges.into_iter().find(|lost| (lost.first..=lost.last).contains(&index))
     }
 
-    /// Queries the local replica and then the other replicas, and returns the first response that
-    /// satisfies `is_enough`. If none does, it returns an incomplete response or an error.
-    async fn read(
-        &self,
-        group: GroupId,
-        from: u64,
-        count: u64,
-        is_enough: impl Fn(&LeavesV1) -> bool,
-    ) -> Result<LeavesV1, Problem> {
+    /// Queries the local replica and then the other replicas, and returns the first response that has
+    /// records. The result is empty only if `from` is past the committed end of the log.
+    async fn read(&self, group: GroupId, from: u64, count: u64) -> Result<LeavesV1, Problem> {
         self.replicas.residency().check_partition(group)?;
         let here = self.local_leaves(group, from, count).await;
         let has_replica = here.is_some();
         let mut last = here.unwrap_or_else(|| Err(not_found("partition", group)));
-        if last.as_ref().is_ok_and(&is_enough) {
+        if last.as_ref().is_ok_and(|found| !found.records.is_empty()) {
             return last;
         }
         let request = LeavesRequestV1 { group: group.0, from, count };
         for node in self.rpc.replicas_to_read(group) {
             match self.rpc.read(node, &request, LEAVES_TIMEOUT).await {
-                Ok(Some(Some(found))) if is_enough(&found) => return Ok(found),
+                Ok(Some(Some(found))) if !found.records.is_empty() => return Ok(found),
                 Ok(Some(Some(found))) if from >= found.size && last.is_err() => last = Ok(found),
                 Ok(Some(None)) if !has_replica && last.is_err() => {
                     let why = format!(
@@ -336,7 +344,12 @@ impl AuditReader {
                 _ => {}
             }
         }
-        last
+
+        let found = last?;
+        if from < found.size || from < barrier::committed_size(&self.replicas, group).await? {
+            return Err(not_replicated(group, from));
+        }
+        Ok(found)
     }
 
     /// Reads leaves from the local replica. Returns `None` if this node has no replica of the
@@ -362,6 +375,7 @@ rpcs! {
     58 on Bulk: LeavesRequestV1 => Option<LeavesV1>, carries |request| Partition(GroupId(request.group));
     82 on Bulk: OpenBodiesRequestV1 => OpenBodiesResponseV1, carries |request| Partition(GroupId(request.group));
     85 on Bulk: SearchRequestV1 => Option<SearchResult>, carries |request| Partition(GroupId(request.group));
+    86: CommittedRequestV1 => CommittedResponseV1;
     171: RevealRequestV1 => RevealResponseV1, carries |request| Partition(request.id.log.group);
 }
 

@@ -250,6 +250,7 @@ fn of_agent(held: &HeldAgentV1, tenant: String, since_ns: Option<u64>, body: Opt
         Some(Opened::Body(_)) => None,
         Some(Opened::Erased) => Some("erased"),
         Some(Opened::Expired) => Some("expired"),
+        Some(Opened::Corrupt) => Some("corrupt"),
         Some(Opened::None | Opened::Unavailable(_)) | None => Some("unavailable"),
     };
     let (agent, mut reason, by) = match body.and_then(Opened::body) {

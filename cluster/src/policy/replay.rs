@@ -3,7 +3,7 @@
 //!
 //! Each audit record consists of an unencrypted *leaf* and an encrypted *body*. All input comes
 //! from the bodies: the action, the original detector findings and the agent's state at the time.
-//! If data is missing, the decision is reported as skipped and nothing is guessed.
+//! If data is permanently missing, the decision is reported as skipped and nothing is guessed.
 //!
 //! Holds (kill switches), limits and risk scores are not replayed. They depend on an agent's
 //! history, and that history would have been different with different verdicts. A replay is
@@ -86,6 +86,8 @@ pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> 
                 let stored = (at..).zip(&found.records).map(|(index, (_, stored))| (index, stored.as_slice()));
                 let stored: Vec<(u64, &[u8])> = stored.collect();
                 let opened = open_body::open_leading(&policy.reader, *group, &stored, PAGE_CONTENT_BYTES_MAX).await;
+                // The cursor must not pass a decision that a later attempt could replay.
+                opened.iter().try_for_each(Opened::check_available)?;
                 let records: Vec<Record> = found.records.iter().map(|(leaf, _)| leaf.to_vec()).zip(opened).collect();
                 let batch = replay_batch(&policy, page, records, time_left).await?;
                 page = batch.page;
@@ -256,6 +258,7 @@ impl Page {
             Opened::None => return Err("the audit record has no stored content".to_owned()),
             Opened::Erased => return Err("the data of the record's agent or person was erased".to_owned()),
             Opened::Expired => return Err("the audit record's content has expired".to_owned()),
+            Opened::Corrupt => return Err("the audit record's content is corrupt".to_owned()),
             Opened::Unavailable(why) => return Err(why.clone()),
         };
         let BodyV1::Decision { action, evaluation, seen, redaction, .. } = body else {

@@ -46,7 +46,7 @@ fn read_as_everything(bytes: &[u8]) {
         LeaseRequestV1, RecallRequestV1, UsageRequestV1, SharesRequestV1, LeaseTotalsRequestV1, AgentRequestV1, AgentsRequestV1, BoundedSumsRequestV1,
         ReportRequestV1, AlarmsRequestV1, FsckRequestV1, TiersRequestV1, ErasuresRequestV1,
         crate::approvals::messages::GrantReasonRequestV1, crate::erasure::messages::CountRecordsRequestV1,
-        crate::quota::charge::ChargeRequestV1,
+        crate::quota::charge::ChargeRequestV1, crate::audit::reader::messages::CommittedRequestV1,
         crate::runtime::relay::RelayRequestV1, crate::runtime::relay::RelayedRequestV1,
         crate::runtime::relay::RelayResponseV1,
         crate::membership::messages::GreetingRequestV1, crate::membership::messages::GreetingResponseV1,

@@ -188,7 +188,7 @@ impl NodeHandles {
             control = ControlClient { uses: env, options, topology, keyring, prepared, clock_monitor, rpc, rules,
                 replicas; defaults: asked_tenants, heard, rate_limits, pages, tenants_wanted, nudged, validation_slot; }
             reader = AuditReader { uses: env, options, topology, prepared, rpc, rules, keys, replicas;
-                owns: index_cache, texts; }
+                owns: index_cache, texts; defaults: committed_sizes; }
             signer = CheckpointSigner { uses: options, rules, backup; owns: seeds; defaults: cosigner; }
             proofs = Proofs { uses: env, options, topology, machine, rpc, replicas, signer;
                 defaults: gathered, witnessed, agreed; }

@@ -101,7 +101,7 @@ pub struct EntryQuery {
     pub kind: Option<String>,
     /// Full-text search terms, all of which must occur in the body. Use quotes for a phrase
     /// (`"in a row"`) and `*` for a prefix (`refun*`). Text search must be enabled for the tenant.
-    /// An entry whose body cannot be read is returned as `unavailable`, because it might match.
+    /// An entry whose body is `corrupt` is returned, because it might match.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(max_length = 256)]
     pub text: Option<String>,
@@ -159,13 +159,18 @@ pub struct EntryPage {
     /// The entries, ordered by their timestamps. Entries of the same partition are ordered by their
     /// position in its audit log.
     pub entries: Vec<EntryView>,
+    /// Further entries of the `missing_partitions`, without their bodies. They come from a replica that
+    /// may lag. When the partition has recovered, a later page returns them again in `entries`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub provisional_entries: Vec<EntryView>,
     /// The position after this page. Repeat the query with this cursor to continue from there,
     /// either immediately or after new entries have been written.
     pub cursor: String,
-    /// True if a partition that responded may have more entries. This can be true even if the page
-    /// is short or empty.
+    /// True if the next page may have more entries, even if this page is short or empty. If it is false
+    /// and no partition is missing, the pages include every entry that was acknowledged before the query.
     pub more: bool,
-    /// Partitions for which no replica responded. Their entries are returned on a later page.
+    /// Partitions that could not be read completely, for example because they have no leader. The cursor
+    /// does not pass their remaining entries, so a later page returns them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_partitions: Vec<u32>,
     /// Permanently lost records that may have matched the query. Every page lists them.
@@ -217,8 +222,9 @@ pub struct EntryView {
     /// for the hold.
     #[schema(value_type = Option<Value>)]
     pub body: Option<Json>,
-    /// The reason why the body is missing: `erased`, `expired`, or temporarily `unavailable`.
-    /// Absent if the body is included or the entry has no body.
+    /// The reason why the body is missing: `erased`, `expired`, `corrupt`, or temporarily `unavailable`.
+    /// Absent if the body is included or the entry has no body. The `entries` of a page are never
+    /// `unavailable`.
     #[schema(value_type = Option<schema::BodyState>)]
     pub body_state: Option<String>,
     /// A summary of the entry, including details from the decision that it refers to.

@@ -206,8 +206,8 @@ pub struct ActiveHoldView {
     pub revision: Option<u64>,
     /// Id of the audit record that placed the hold. Present only for a hold on a single agent.
     pub decision_id: Option<DecisionId>,
-    /// The reason why text fields such as `reason` are missing: `erased`, `expired`, or temporarily
-    /// `unavailable`.
+    /// The reason why text fields such as `reason` are missing: `erased`, `expired`, `corrupt`, or
+    /// temporarily `unavailable`.
     #[schema(value_type = Option<schema::BodyState>)]
     pub body_state: Option<String>,
     /// Partitions that have not confirmed the hold and may still be making decisions. The hold is

@@ -9,6 +9,8 @@ use nethical_env::Clock;
 
 use super::Workload;
 use nethical_protocol::api::*;
+use nethical_protocol::error::Code;
+use nethical_protocol::ids::NodeId;
 
 use crate::administrator::Execute;
 use crate::world::sightings::Owner;
@@ -46,33 +48,70 @@ impl Workload {
             let service = running.service.clone();
             let asked = running.scope.spawn(async move { service.execute(ListEntries { query }).await });
             if let Ok(Ok(page)) = asked.await {
-                for id in page.entries.iter().map(|entry| entry.decision_id) {
+                for id in page.entries.iter().chain(&page.provisional_entries).map(|entry| entry.decision_id) {
                     self.fleet.sightings().note(Owner::Group(id.log.group), node, || format!("a page with entry {id}"));
                 }
                 self.check_against_history(&page.entries);
                 if bodies == Bodies::MustBeAvailable {
-                    self.check_available(&page.entries);
+                    self.check_available(&page);
                 }
                 pages += 1;
                 cursor = (page.more && pages % PAGES > 0).then_some(page.cursor);
+                if cursor.is_none() && bodies == Bodies::MayBeUnavailable {
+                    self.check_latest_decision(node).await;
+                }
             }
         }
     }
 
-    /// Checks that no body was reported as unavailable.
-    fn check_available(&self, entries: &[EntryView]) {
-        if let Some(entry) = entries.iter().find(|entry| entry.body_state.as_deref() == Some("unavailable")) {
-            let what = format!("the body of {} is unexpectedly in state unavailable", entry.decision_id);
+    /// Checks that the page could read all partitions.
+    fn check_available(&self, page: &EntryPage) {
+        if !page.missing_partitions.is_empty() {
+            let what = format!("the records of partitions {:?} are unexpectedly unavailable", page.missing_partitions);
             self.fleet.watch().violated("erasure", what);
+        }
+    }
+
+    /// Checks that `node` either returns the most recently acknowledged decision, or reports that it
+    /// cannot read the decision's partition.
+    async fn check_latest_decision(&self, node: NodeId) {
+        let latest = self.history.operations().into_values().max_by_key(|operation| operation.answered);
+        let Some(id) = latest.and_then(|operation| operation.response).map(|response| response.id) else { return };
+        let Some(running) = self.fleet.node(node) else { return };
+        let topology = &running.handles.topology;
+        if !topology.has_partition(id.log.group) || topology.now().era() != id.log.era {
+            return;
+        }
+
+        let service = running.service.clone();
+        let asked = running.scope.spawn(async move {
+            let entry = service.execute(GetEntry { decision_id: id }).await;
+            let query = EntryQuery { group: Some(id.log.group.0), limit: Some(1), ..EntryQuery::default() };
+            let page = service.execute(ListEntries { query }).await;
+            (entry, page)
+        });
+        let Ok((entry, page)) = asked.await else { return };
+        let is_denied = entry.is_err_and(|problem| problem.code == Code::NotFound);
+        let is_omitted = page.is_ok_and(|page| {
+            let is_older =
+                page.entries.first().map_or(!page.more, |entry| entry.decision_id.leaf_index < id.leaf_index);
+            is_older && page.missing_partitions.is_empty()
+        });
+        if is_denied || is_omitted {
+            self.fleet.watch().violated("search", format!("node {node} reports that decision {id} does not exist"));
         }
     }
 
     /// Checks that no audit entry was returned with the body of another entry. The request id in
     /// the body identifies a client request. The decision id in the response to that request must
-    /// equal the entry's decision id.
+    /// equal the entry's decision id. Also checks that no body is unavailable.
     fn check_against_history(&self, entries: &[EntryView]) {
         let operations = self.history.operations();
         for entry in entries {
+            if entry.body_state.as_deref() == Some("unavailable") {
+                let what = format!("a cursor passed entry {}, whose body was unavailable", entry.decision_id);
+                self.fleet.watch().violated("search", what);
+            }
             let Some(request) = entry.decision.as_ref().map(|decision| &decision.request_id) else { continue };
             let response = operations.get(request).and_then(|operation| operation.response.as_ref());
             if let Some(response) = response.filter(|response| response.id != entry.decision_id) {

@@ -76,12 +76,14 @@ fn reads_are_partial_and_quick(signal: Signal) {
     }
     assert_eq!(numbers(&read("/v1/limits/usage?tenant=depot")[0]["missing_partitions"]), lost);
 
-    // A leader that has lost its quorum can still count its own records.
     let stats = read("/v1/stats?tenant=depot&by=agent&limit=100");
-    let is_complete = numbers(&stats["missing_partitions"]).is_empty();
-    assert_eq!(is_complete, stats["total"]["decisions"] == AGENTS, "{stats}");
+    assert_eq!(numbers(&stats["missing_partitions"]), lost, "{stats}");
     let entries = read("/v1/audit/entries?tenant=depot&kind=decision&limit=100");
-    assert_eq!(entries["entries"].as_array().map(Vec::len), Some(AGENTS), "any replica can list its records");
+    assert_eq!(numbers(&entries["missing_partitions"]), lost, "{entries}");
+    let [complete, provisional] =
+        ["entries", "provisional_entries"].map(|list| entries[list].as_array().cloned().unwrap_or_default());
+    assert!(complete.iter().all(|entry| entry["body"].is_object()), "{entries}");
+    assert_eq!(complete.len() + provisional.len(), AGENTS, "any replica can list its records");
     for path in ["/v1/status", "/v1/members", "/v1/alarms", "/v1/backup", "/v1/audit/keys", "/v1/audit/erasures"] {
         read(path);
     }

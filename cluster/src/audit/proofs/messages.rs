@@ -45,6 +45,8 @@ message! {
         Newest {
             /// The Raft group that owns the log.
             group: u32,
+            /// A replica that has applied fewer leaves must not return a checkpoint.
+            size_min: u64,
         },
     }
 

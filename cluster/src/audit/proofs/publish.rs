@@ -27,13 +27,16 @@ use crate::audit::proofs::checkpoint::{announced, at_least, late, prove};
 use crate::audit::proofs::messages::{PublishedRequestV1, PublishedResponseV1};
 use crate::audit::proofs::{Proofs, cover};
 use crate::audit::reader::entry::{check_era, internal};
-use crate::audit::reader::unreadable;
+use crate::audit::reader::{barrier, not_replicated, unreadable};
 use crate::audit::signing;
 use crate::replicas::leaders::control_leader;
 use crate::runtime::problem::not_found;
 
 /// Maximum time that a checkpoint request waits for the segment writer to store the applied leaves.
 const SEAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Maximum time that a checkpoint request waits for a lagging replica.
+const APPLY_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Timeout for fetching a resource from another node.
 const RPC_TIMEOUT: Duration = Duration::from_secs(5);
@@ -68,22 +71,22 @@ pub async fn published(proofs: Arc<Proofs>, group: GroupId, resource: Resource) 
     }
 }
 
-/// Returns a checkpoint that covers all leaves that one replica of the partition has applied. The
-/// replica may be on this node or on another node.
+/// Returns a checkpoint that covers all records of the partition that were acknowledged before the
+/// call. The replica that signs it may be on this node or on another node.
 ///
 /// # Errors
-/// Returns the same errors as [`published`], and `not-ready` while the partition is starting.
+/// Returns the errors of [`published`] and [`barrier::committed_size`], and `not-ready` while the partition is starting.
 pub async fn newest(proofs: Arc<Proofs>, group: GroupId) -> Result<String, Problem> {
-    match from_any_replica(&proofs, group, PublishedRequestV1::Newest { group: group.0 }).await? {
+    let size_min = barrier::committed_size(&proofs.replicas, group).await?;
+    match from_any_replica(&proofs, group, PublishedRequestV1::Newest { group: group.0, size_min }).await? {
         PublishedResponseV1::Found(note) => Ok(String::from_utf8_lossy(&note).into_owned()),
-        _ if group.is_partition() => Err(Problem::new(
+        _ => Err(Problem::new(
             Code::NotReady,
             format!(
                 "partition {group} is starting; try \
             again"
             ),
         )),
-        _ => Err(not_found("partition", group)),
     }
 }
 
@@ -123,7 +126,10 @@ pub async fn receipt(proofs: Arc<Proofs>, id: DecisionId) -> Result<ReceiptView,
             let cluster = cover.map(|cover| ClusterProofView { leaf: cover.leaf, proof: cover.proof });
             Ok(ReceiptView { decision_id: id, leaf: STANDARD.encode(leaf), receipt: proof, cluster })
         }
-        _ => Err(not_found("decision", id)),
+        _ => {
+            let is_committed = id.leaf_index < barrier::committed_size(&proofs.replicas, id.log.group).await?;
+            Err(if is_committed { not_replicated(id.log.group, id.leaf_index) } else { not_found("decision", id) })
+        }
     }
 }
 
@@ -147,6 +153,7 @@ async fn from_any_replica(
         }
         match proofs.rpc.read(node, &request, RPC_TIMEOUT).await {
             Ok(Some(found)) if is_had(&found) => return Ok(found),
+            Ok(Some(found)) if last == PublishedResponseV1::Absent => last = found,
             Err(error) if last == PublishedResponseV1::Absent => {
                 last =
                     PublishedResponseV1::Problem(Problem::new(Code::NoQuorum, error.to_string()).retry_after_ms(500));
@@ -182,7 +189,7 @@ impl PublishedRequestV1 {
 async fn here(proofs: &Arc<Proofs>, request: &PublishedRequestV1) -> PublishedResponseV1 {
     let found = match request {
         PublishedRequestV1::Resource { group, path } => local_resource(proofs, GroupId(*group), path).await,
-        PublishedRequestV1::Newest { group } => local_newest(proofs, GroupId(*group)).await,
+        PublishedRequestV1::Newest { group, size_min } => local_newest(proofs, GroupId(*group), *size_min).await,
         PublishedRequestV1::Receipt { id, against } => local_receipt(proofs, *id, against.as_deref()).await,
     };
     found.unwrap_or_else(PublishedResponseV1::Problem)
@@ -246,13 +253,16 @@ async fn verified_size(proofs: &Proofs, store: &AuditStore, note: &str) -> Resul
 }
 
 /// Returns a signed checkpoint of all leaves that the local replica has applied, after waiting for
-/// the segment writer to store them.
-async fn local_newest(proofs: &Proofs, group: GroupId) -> Result<PublishedResponseV1, Problem> {
+/// the segment writer to store them. Returns `Absent` if there are fewer than `size_min`.
+async fn local_newest(proofs: &Proofs, group: GroupId, size_min: u64) -> Result<PublishedResponseV1, Problem> {
     let has_started = !proofs.replicas.is_starting(group);
     let Some(replica) = proofs.replicas.partition(group).filter(|_| has_started) else {
         return Ok(PublishedResponseV1::Absent);
     };
-    let applied = replica.machine.lock().tree().0;
+    if timeout(&*proofs.env.clock, APPLY_TIMEOUT, replica.store.trail.reach(size_min)).await.is_none() {
+        return Ok(PublishedResponseV1::Absent);
+    }
+    let applied = replica.store.trail.end();
     // The wait needs a timeout because the segment writer may have stopped.
     let sealed = timeout(&*proofs.env.clock, SEAL_TIMEOUT, replica.store.barrier(applied)).await;
     sealed.ok_or_else(late)?.map_err(internal)?;

@@ -19,6 +19,7 @@ use nethical_protocol::action::{Action, money};
 use nethical_protocol::api::{ActionSummary, EntryDetails, TaintSource};
 use nethical_protocol::control::HoldScope;
 use nethical_protocol::decision::AgentStatus;
+use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LimitNumber, LogId};
 use nethical_protocol::limits::PAGE_CONTENT_BYTES_MAX;
 use nethical_protocol::size::{PageBudget, page_len_by};
@@ -56,6 +57,15 @@ impl OpenRecord {
     }
 }
 
+/// The result of reading several records by id.
+#[derive(Default)]
+pub struct OpenRecords {
+    /// The records that were read.
+    pub records: BTreeMap<DecisionId, OpenRecord>,
+    /// The records whose leaf or body could not be read, although a later attempt may succeed.
+    pub unavailable: BTreeSet<DecisionId>,
+}
+
 /// Returns the id of the record that `leaf` belongs to.
 pub fn id_of(leaf: &LeafV1) -> DecisionId {
     DecisionId { log: LogId { group: GroupId(leaf.group), era: leaf.era }, leaf_index: leaf.leaf_index }
@@ -83,7 +93,7 @@ pub fn read_each(reader: &Arc<AuditReader>, ids: Vec<DecisionId>) -> BoxStream<'
             return None;
         }
         let page = read_page(reader, &mut unread).await;
-        Some((stream::iter(page), unread))
+        Some((stream::iter(page.records), unread))
     });
     pages.flatten().boxed()
 }
@@ -94,14 +104,18 @@ pub async fn read_one(reader: &Arc<AuditReader>, id: DecisionId) -> Option<OpenR
 }
 
 /// Reads the leading records that fit on a page, and removes their ids from `ids`. It removes at least one.
-async fn read_page(reader: &Arc<AuditReader>, ids: &mut Vec<DecisionId>) -> BTreeMap<DecisionId, OpenRecord> {
+async fn read_page(reader: &Arc<AuditReader>, ids: &mut Vec<DecisionId>) -> OpenRecords {
     let mut budget = PageBudget::new(PAGE_CONTENT_BYTES_MAX);
     let mut found: Vec<StoredRecord> = Vec::new();
     let mut positions: Vec<usize> = Vec::new();
+    let mut unavailable = BTreeSet::new();
     let read = |id: DecisionId| read_stored(reader, id);
     let mut reads = stream::iter(ids.clone()).map(read).buffered(READS_AT_ONCE).enumerate();
     while let Some((position, record)) = reads.next().await {
-        let Some(record) = record else { continue };
+        if record.as_ref().is_err_and(|problem| matches!(problem.code, Code::NotReady | Code::NoQuorum)) {
+            unavailable.insert(ids[position]);
+        }
+        let Ok(Some(record)) = record else { continue };
         positions.push(position);
         if !budget.admit(record.stored.len()) {
             break;
@@ -114,12 +128,19 @@ async fn read_page(reader: &Arc<AuditReader>, ids: &mut Vec<DecisionId>) -> BTre
     let bodies = open_body::open_page(reader, &found).await;
     let end = positions.get(bodies.len()).copied().unwrap_or(ids.len());
     ids.drain(..end);
-    by_id(found, bodies)
+    let records = by_id(found, bodies);
+    unavailable.extend(records.iter().filter(|(_, record)| record.body.is_unavailable()).map(|(id, _)| *id));
+    // The records of a partition that no longer serves requests will not become readable.
+    unavailable.retain(|id| reader.topology.partitions().any(|group| group == id.log.group));
+    OpenRecords { records, unavailable }
 }
 
-async fn read_stored(reader: &Arc<AuditReader>, id: DecisionId) -> Option<StoredRecord> {
-    let (bytes, stored) = reader.record(id.log.group, id.leaf_index).await.ok()?.records.pop()?;
-    Some(StoredRecord { leaf: LeafV1::decode(&bytes).ok()?, bytes, stored })
+async fn read_stored(reader: &Arc<AuditReader>, id: DecisionId) -> Result<Option<StoredRecord>, Problem> {
+    let Some((bytes, stored)) = reader.record(id.log.group, id.leaf_index).await?.records.pop() else {
+        return Ok(None);
+    };
+    let leaf = LeafV1::decode(&bytes).ok();
+    Ok(leaf.map(|leaf| StoredRecord { leaf, bytes, stored }))
 }
 
 fn by_id(found: Vec<StoredRecord>, bodies: Vec<Opened>) -> BTreeMap<DecisionId, OpenRecord> {
@@ -133,18 +154,18 @@ fn by_id(found: Vec<StoredRecord>, bodies: Vec<Opened>) -> BTreeMap<DecisionId, 
 /// Returns the decisions that `records` refer to. Only decisions that are not already among
 /// `records` are read. If the decisions do not fit on a page, `records` is truncated, but keeps its
 /// first record.
-pub async fn decisions_of(
-    reader: &Arc<AuditReader>,
-    records: &mut Vec<OpenRecord>,
-) -> BTreeMap<DecisionId, OpenRecord> {
+pub async fn decisions_of(reader: &Arc<AuditReader>, records: &mut Vec<OpenRecord>) -> OpenRecords {
     let view = reader.rules.view();
     let references: Vec<Option<DecisionId>> = records.iter().map(|record| about(&view, &record.leaf)).collect();
     let mut wanted: BTreeSet<DecisionId> = references.iter().flatten().copied().collect();
     let at_hand = records.iter().filter(|record| wanted.contains(&id_of(&record.leaf)));
-    let mut found: BTreeMap<_, _> = at_hand.map(|record| (id_of(&record.leaf), record.clone())).collect();
+    let mut found: BTreeMap<DecisionId, OpenRecord> =
+        at_hand.map(|record| (id_of(&record.leaf), record.clone())).collect();
     let mut unread: Vec<DecisionId> = references.iter().flatten().copied().collect();
     unread.retain(|id| wanted.remove(id) && !found.contains_key(id));
-    found.extend(read_page(reader, &mut unread).await);
+    let OpenRecords { records: read, mut unavailable } = read_page(reader, &mut unread).await;
+    unavailable.extend(found.iter().filter(|(_, record)| record.body.is_unavailable()).map(|(id, _)| *id));
+    found.extend(read);
 
     let bytes_of = |reference: &Option<DecisionId>| match reference {
         Some(id) if unread.first() == Some(id) => usize::MAX,
@@ -152,22 +173,29 @@ pub async fn decisions_of(
         None => 0,
     };
     records.truncate(page_len_by(&references, PAGE_CONTENT_BYTES_MAX, bytes_of));
-    found
+    OpenRecords { records: found, unavailable }
 }
 
-/// Adds the summary to each source whose record is readable.
-pub async fn describe_sources(reader: &Arc<AuditReader>, sources: Vec<&mut TaintSource>) {
+/// Adds the summary to each source whose record is readable. Returns the records that are temporarily
+/// unavailable.
+pub async fn describe_sources(reader: &Arc<AuditReader>, sources: Vec<&mut TaintSource>) -> BTreeSet<DecisionId> {
     let ids: BTreeSet<DecisionId> = sources.iter().map(|source| source.entry).collect();
     let detectors = reader.rules.view().detectors(&reader.prepared.detectors);
     let mut summaries: BTreeMap<DecisionId, ActionSummary> = BTreeMap::new();
-    let mut records = read_each(reader, Vec::from_iter(ids));
-    while let Some((id, record)) = records.next().await {
-        let summary = record.body.body().and_then(|body| summary::of(&detectors, &body));
-        summaries.extend(summary.map(|summary| (id, summary)));
+    let mut unavailable = BTreeSet::new();
+    let mut unread = Vec::from_iter(ids);
+    while !unread.is_empty() {
+        let page = read_page(reader, &mut unread).await;
+        unavailable.extend(page.unavailable);
+        for (id, record) in page.records {
+            let summary = record.body.body().and_then(|body| summary::of(&detectors, &body));
+            summaries.extend(summary.map(|summary| (id, summary)));
+        }
     }
     for source in sources {
         source.summary = summaries.get(&source.entry).cloned();
     }
+    unavailable
 }
 
 /// Builds the [`EntryDetails`] of records. It caches the names of the units in which each tenant's

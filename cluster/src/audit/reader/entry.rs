@@ -13,25 +13,44 @@ use nethical_audit_store::body::BodyV1;
 use nethical_protocol::api::{EntryDetails, EntryView, RawLeaves};
 use nethical_protocol::decision::Decision;
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{DecisionId, GroupId};
+use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId};
 use nethical_protocol::json::Json;
 use nethical_protocol::topology::Topology;
 
 use crate::audit::reader::details::{self, OpenRecord, RecordDescriber, id_of};
 use crate::audit::reader::open_body::{self, Opened};
-use crate::audit::reader::{AuditReader, StoredRecord};
+use crate::audit::reader::{AuditReader, StoredRecord, barrier};
 use crate::decide::reply::{NameSources, ReplyOptions, decision_of};
 use crate::rules::view::ControlView;
 use crate::runtime::problem::not_found;
 
 pub use nethical_audit::leaf::codec::KINDS;
 
+/// The API view of a record.
+pub struct DescribedEntry {
+    /// The view, which omits whatever could not be read.
+    pub view: EntryView,
+    /// `false` if the view lacks something that is only temporarily unavailable: its body, a record that
+    /// it refers to, or the configuration under which it was written.
+    pub is_final: bool,
+}
+
 /// Reads a record and returns its decision and its body. The decision is `None` if the record is
-/// not a decision, and the body is `None` if it cannot be decrypted.
+/// not a decision, and the body is `None` if it can never be read.
+///
+/// # Errors
+/// Returns a retryable error if the record or its body is temporarily unavailable.
 pub async fn recorded(
     reader: &Arc<AuditReader>,
     id: DecisionId,
 ) -> Result<(Option<Decision>, Option<BodyV1>), Problem> {
+    let (decision, body) = recorded_so_far(reader, id).await?;
+    body.check_available()?;
+    Ok((decision, body.body()))
+}
+
+/// Like [`recorded`], but also returns the decision while its body is unavailable.
+pub async fn recorded_so_far(reader: &Arc<AuditReader>, id: DecisionId) -> Result<(Option<Decision>, Opened), Problem> {
     check_era(&reader.topology.now(), id)?;
     let records = reader.record(id.log.group, id.leaf_index).await?;
     let absent = || {
@@ -47,8 +66,10 @@ pub async fn recorded(
     let (bytes, stored) = records.records.into_iter().next().ok_or_else(absent)?;
     let leaf = LeafV1::decode(&bytes).map_err(internal)?;
     let opened = open_body::open(reader, id.log.group, &[(id.leaf_index, &stored)]).await.pop();
-    let body = opened.and_then(Opened::body);
-    Ok((decision_in(reader, &reader.rules.view(), &leaf, &leaf_hash(&bytes), body.as_ref()), body))
+    let opened = opened.unwrap_or(Opened::None);
+    let body = if let Opened::Body(body) = &opened { Some(body) } else { None };
+    let decision = decision_in(reader, &reader.rules.view(), &leaf, &leaf_hash(&bytes), body);
+    Ok((decision, opened))
 }
 
 /// Checks that `id` and the leaf now stored at its index belong to the same era. Returns
@@ -84,26 +105,51 @@ pub async fn stored(reader: &AuditReader, id: DecisionId) -> Result<StoredRecord
 /// Reads one record and converts it into an API view.
 pub async fn one(reader: Arc<AuditReader>, id: DecisionId) -> Result<EntryView, Problem> {
     let found = vec![stored(&reader, id).await?];
-    entry_views(&reader, &reader.rules.view(), found).await.pop().ok_or_else(|| not_found("record", id))
+    let described = entry_views(&reader, found).await.pop();
+    described.map(|entry| entry.view).ok_or_else(|| not_found("record", id))
 }
 
 /// Converts records into API views, preserving their order. Each body is decrypted by the leader of
 /// the Raft group that owns the record. Only the leading records that fit on a page are converted,
 /// and at least one.
-pub async fn entry_views(reader: &Arc<AuditReader>, view: &ControlView, found: Vec<StoredRecord>) -> Vec<EntryView> {
+pub async fn entry_views(reader: &Arc<AuditReader>, found: Vec<StoredRecord>) -> Vec<DescribedEntry> {
+    let era = reader.topology.now().era();
+    let newest = found.iter().map(|record| revision_of(&record.leaf, era)).max().unwrap_or_default();
+    // After a timeout, the entries that need the revision are not final.
+    let _ = barrier::await_revision(&reader.replicas, newest).await;
+    let view = reader.rules.view();
+
     let opened = open_body::open_page(reader, &found).await;
     let open = |(found, body): (StoredRecord, Opened)| (found.bytes, OpenRecord { leaf: found.leaf, body });
     let (bytes, mut records): (Vec<_>, Vec<_>) = found.into_iter().zip(opened).map(open).unzip();
     let decisions = details::decisions_of(reader, &mut records).await;
-    let mut describer = RecordDescriber::new(view, &reader.prepared.detectors);
+    let mut describer = RecordDescriber::new(&view, &reader.prepared.detectors);
     let convert = |(bytes, record): (Vec<u8>, OpenRecord)| {
-        let details = describer.details(&record, details::about(view, &record.leaf).and_then(|id| decisions.get(&id)));
-        view_of(reader, view, &bytes, record, details)
+        let about = details::about(&view, &record.leaf);
+        let is_final = !record.body.is_unavailable()
+            && revision_of(&record.leaf, era) <= view.revision()
+            && about.is_none_or(|id| !decisions.unavailable.contains(&id));
+        let details = describer.details(&record, about.and_then(|id| decisions.records.get(&id)));
+        DescribedEntry { view: view_of(reader, &view, &bytes, record, details), is_final }
     };
-    let mut views: Vec<EntryView> = bytes.into_iter().zip(records).map(convert).collect();
-    let sources = views.iter_mut().filter_map(|entry| entry.details.source.as_mut()).collect();
-    details::describe_sources(reader, sources).await;
-    views
+    let mut entries: Vec<DescribedEntry> = bytes.into_iter().zip(records).map(convert).collect();
+
+    let sources = entries.iter_mut().filter_map(|entry| entry.view.details.source.as_mut()).collect();
+    let unavailable = details::describe_sources(reader, sources).await;
+    for entry in &mut entries {
+        entry.is_final &= entry.view.details.source.as_ref().is_none_or(|source| !unavailable.contains(&source.entry));
+    }
+    entries
+}
+
+/// Returns the revision of the configuration that this node needs to describe a leaf. A node in the
+/// current `era` has all revisions that the restore kept.
+fn revision_of(leaf: &LeafV1, era: u32) -> ControlRevision {
+    ControlRevision(match &leaf.event {
+        LeafEvent::Decision(decided) if leaf.era == era => decided.control_rev,
+        LeafEvent::Control { to_rev, .. } if leaf.era == era => *to_rev,
+        _ => 0,
+    })
 }
 
 /// Converts a record and its decrypted body into an API view, without looking up any decision that
@@ -128,6 +174,7 @@ fn view_of(
         Opened::Erased => Some("erased".to_owned()),
         Opened::Expired => Some("expired".to_owned()),
         Opened::Unavailable(_) => Some("unavailable".to_owned()),
+        Opened::Corrupt => Some("corrupt".to_owned()),
         Opened::None | Opened::Body(_) => None,
     };
     let body = opened.body();

@@ -2,7 +2,7 @@
 
 use nethical_audit::filter::Filter;
 use nethical_audit_store::search::SearchResult;
-use nethical_protocol::ids::DecisionId;
+use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId};
 
 use crate::runtime::message::{encoded, message};
 use crate::runtime::rpc::leader_responses;
@@ -18,6 +18,20 @@ message! {
         pub from: u64,
         /// Maximum number of records to return.
         pub count: u64,
+    }
+
+    /// Asks a partition's leader how much of its audit log is committed.
+    struct CommittedRequestV1 {
+        /// The partition that owns the log.
+        pub group: GroupId,
+    }
+
+    /// The state of a partition after a quorum has confirmed its leader.
+    struct CommittedV1 {
+        /// Number of leaves in the audit log.
+        pub size: u64,
+        /// Revision of the configuration that the partition has applied.
+        pub revision: ControlRevision,
     }
 
     /// Asks a partition's leader to record that a person is viewing an audit entry with its
@@ -71,6 +85,8 @@ message! {
         pub ascending: bool,
         /// The leaf index at which to start the search (see `Search::from`).
         pub from: Option<u64>,
+        /// A replica whose log has fewer leaves must not return a result.
+        pub size_min: u64,
         /// Maximum number of entries to return.
         pub limit: u32,
         /// Maximum total size of the returned leaves and bodies, in bytes. A single entry may
@@ -90,6 +106,8 @@ leader_responses! {
     /// The bodies of the requested leaves, in order. The response may end before the last requested
     /// leaf.
     OpenBodiesResponseV1 = Vec<OpenedBodyV1>;
+    /// The committed size of the partition's audit log.
+    CommittedResponseV1 = CommittedV1;
     /// Confirms that the access has been recorded in the audit trail.
     RevealResponseV1 = ();
 }
@@ -106,4 +124,6 @@ pub enum OpenedBodyV1 {
     Expired,
     /// The body cannot be decrypted at the moment, for the given reason.
     Unavailable(String),
+    /// The stored body or its key is damaged, so a retry cannot succeed.
+    Corrupt,
 }

@@ -23,12 +23,14 @@ use nethical_audit_store::body::BodyV1;
 use nethical_audit_store::expiry;
 use nethical_env::timeout;
 use nethical_ledger::command::HeaderV1;
+use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::PAGE_CONTENT_BYTES_MAX;
 use nethical_protocol::size::{PageBudget, encoded_bytes, page_len_by};
-use nethical_protocol::{always, probe, sometimes};
+use nethical_protocol::{always, sometimes};
 
 use crate::audit::Failure;
+use crate::audit::reader::barrier::{CONFIRM_TIMEOUT, leader_timeout};
 use crate::audit::reader::messages::{OpenBodiesRequestV1, OpenBodiesResponseV1, OpenedBodyV1};
 use crate::audit::reader::subject_keys::keys_for;
 use crate::audit::reader::{AuditReader, StoredRecord};
@@ -39,10 +41,9 @@ use crate::replicas::leaders::{confirmed_local_leader, read_leader};
 const ASKED_MAX: usize = 256;
 /// No more bodies are added to a response once its decrypted bodies exceed this many bytes.
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
-/// Timeout for a quorum to confirm that this node is still the leader.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout for one request, including any wait for a leader election.
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// No more bodies are added to a response after this time. A slow leader therefore returns some bodies
+/// instead of running into the reader's timeout.
+const ANSWER_TIME: Duration = Duration::from_millis(500);
 
 /// How long to wait for one Raft group to return its bodies before the next group is queried in
 /// parallel.
@@ -63,6 +64,8 @@ pub enum Opened {
     Expired,
     /// The body cannot be decrypted at the moment, for the given reason.
     Unavailable(String),
+    /// The stored body or its key is damaged, so a retry cannot succeed.
+    Corrupt,
 }
 
 impl Opened {
@@ -79,12 +82,37 @@ impl Opened {
         if let Self::Body(body) = self { encoded_bytes(body) } else { 0 }
     }
 
+    /// Returns `true` if the body could not be read, but a later attempt may succeed.
+    pub fn is_unavailable(&self) -> bool {
+        matches!(self, Self::Unavailable(_))
+    }
+
+    /// Checks that this result is final.
+    ///
+    /// # Errors
+    /// Returns `not-ready` if the body is temporarily unavailable.
+    pub fn check_available(&self) -> Result<(), Problem> {
+        let Self::Unavailable(why) = self else { return Ok(()) };
+        let detail = format!("the content of an audit record cannot be read at the moment: {why}");
+        Err(Problem::new(Code::NotReady, detail).retry_after_ms(500))
+    }
+
+    /// Returns the result for a stored body without asking a leader to decrypt it.
+    pub fn without_leader(stored: &[u8]) -> Self {
+        if body::sealed_for(stored).is_some() {
+            Self::Unavailable("only the partition's leader can decrypt it".to_owned())
+        } else {
+            without_body(stored)
+        }
+    }
+
     fn of(opened: OpenedBodyV1) -> Self {
         match opened {
-            OpenedBodyV1::Body(plaintext) => BodyV1::from_bytes(&plaintext).map_or_else(Self::Unavailable, Self::Body),
+            OpenedBodyV1::Body(plaintext) => BodyV1::from_bytes(&plaintext).map_or(Self::Corrupt, Self::Body),
             OpenedBodyV1::Erased => Self::Erased,
             OpenedBodyV1::Expired => Self::Expired,
             OpenedBodyV1::Unavailable(why) => Self::Unavailable(why),
+            OpenedBodyV1::Corrupt => Self::Corrupt,
         }
     }
 }
@@ -106,7 +134,7 @@ pub async fn open_leading(
     let mut budget = PageBudget::new(bytes_max);
     let mut opened: Vec<Opened> = records.iter().map(|(_, stored)| without_body(stored)).collect();
     let sealed: Vec<usize> = (0..records.len()).filter(|at| body::sealed_for(records[*at].1).is_some()).collect();
-    let max_wait = if probe::planted("reader-times-out-early") { Duration::from_millis(800) } else { TIMEOUT };
+    let max_wait = leader_timeout();
     let mut left = sealed.as_slice();
     while let Some(asked) = left.get(..left.len().min(ASKED_MAX)).filter(|asked| !asked.is_empty()) {
         if budget.is_exceeded() {
@@ -120,6 +148,13 @@ pub async fn open_leading(
                 let answered = bodies.len().min(asked.len());
                 asked.iter().zip(bodies).for_each(|(at, answered)| opened[*at] = Opened::of(answered));
                 left = &left[answered..];
+                // The leader may have spent its time on a failed read. Do not wait for that once per record.
+                let last = &opened[asked[answered - 1]];
+                if answered < asked.len() && last.is_unavailable() {
+                    let failure = last.clone();
+                    left.iter().for_each(|at| opened[*at] = failure.clone());
+                    break;
+                }
             }
             answer => {
                 let why = answer.err().map_or_else(
@@ -208,6 +243,7 @@ impl OpenBodiesRequestV1 {
         let mut bodies = Vec::new();
         let mut bytes = 0;
         let mut has_passed = false;
+        let until = reader.env.clock.now() + ANSWER_TIME;
         for index in self.indexes.iter().take(ASKED_MAX) {
             let response = match read(&reader, self.group, *index).await {
                 Ok((leaf, stored)) => {
@@ -219,12 +255,11 @@ impl OpenBodiesRequestV1 {
                     }
                     opened(&reader, &replica, &leaf, &stored)
                 }
-                Err(why) => Err(why),
+                Err(why) => OpenedBodyV1::Unavailable(why.to_string()),
             };
-            let response = response.unwrap_or_else(|why| OpenedBodyV1::Unavailable(why.to_string()));
             bytes += plaintext_bytes(&response);
             bodies.push(response);
-            if bytes > ANSWER_BYTES_MAX {
+            if bytes > ANSWER_BYTES_MAX || reader.env.clock.now() >= until {
                 break;
             }
         }
@@ -247,39 +282,41 @@ fn is_due(reader: &AuditReader, replica: &PartitionReplica, leaf: &LeafV1, store
     !is_past(machine.ledger.now_ns()) && is_past(reader.env.clock.wall_ns())
 }
 
-/// Decrypts one body, using the keys and retention periods in the replica's current state. Fails if
-/// the body does not match the commitment in its leaf.
-fn opened(
-    reader: &AuditReader,
-    replica: &PartitionReplica,
-    leaf: &LeafV1,
-    stored: &[u8],
-) -> Result<OpenedBodyV1, Failure> {
+/// Decrypts one body, using the keys and retention periods in the replica's current state. A body that
+/// does not match the commitment in its leaf is corrupt.
+fn opened(reader: &AuditReader, replica: &PartitionReplica, leaf: &LeafV1, stored: &[u8]) -> OpenedBodyV1 {
     // This replica may already have dropped a body that the requester's replica still stores.
     match body::dropped(stored).map(|dropped| dropped.reason) {
-        Some(body::Reason::Erased) => return Ok(OpenedBodyV1::Erased),
-        Some(body::Reason::Expired) => return Ok(OpenedBodyV1::Expired),
+        Some(body::Reason::Erased) => return OpenedBodyV1::Erased,
+        Some(body::Reason::Expired) => return OpenedBodyV1::Expired,
         None => {}
     }
-    let sealed_for = body::sealed_for(stored).filter(|_| leaf.event.agent().is_some());
-    let sealed_for = sealed_for.ok_or(
-        "the audit record has no encrypted content, or names no agent whose key could \
-        decrypt it",
-    )?;
-    let Some(keys) = keys_for(reader, replica, leaf, sealed_for).map_err(|problem| problem.detail)? else {
-        return Ok(OpenedBodyV1::Erased);
+    let Some(sealed_for) = body::sealed_for(stored).filter(|_| leaf.event.agent().is_some()) else {
+        return corrupt(leaf, "it is not encrypted, or its record names no agent");
+    };
+    let keys = match keys_for(reader, replica, leaf, sealed_for) {
+        Ok(Some(keys)) => keys,
+        Ok(None) => return OpenedBodyV1::Erased,
+        Err(problem) if problem.code == Code::NotReady => return OpenedBodyV1::Unavailable(problem.detail),
+        Err(_) => return corrupt(leaf, "its key cannot be decrypted"),
     };
     let limit_ns = reader.replicas.clock_monitor.expiry_limit_ns(&*reader.env.clock);
     if expiry::is_expired(&replica.machine.lock().ledger, limit_ns, leaf, stored) {
         sometimes!(true, "a body had expired");
-        return Ok(OpenedBodyV1::Expired);
+        return OpenedBodyV1::Expired;
     }
-    let (plaintext, commitment) = body::open(&keys, stored).inspect_err(|error| {
-        let group = replica.group.id();
-        always!(false, "bodies-decrypt", "partition {group} leaf {}: {error}", leaf.leaf_index);
-    })?;
-    if commitment != leaf.body_commitment {
-        return Err("the audit record's decrypted content does not match the hash that was recorded for it".into());
+    match body::open(&keys, stored) {
+        Ok((plaintext, commitment)) if commitment == leaf.body_commitment => OpenedBodyV1::Body(plaintext),
+        Ok(_) => corrupt(leaf, "it does not match the hash that was recorded for it"),
+        Err(error) => {
+            let group = replica.group.id();
+            always!(false, "bodies-decrypt", "partition {group} leaf {}: {error}", leaf.leaf_index);
+            corrupt(leaf, &error.to_string())
+        }
     }
-    Ok(OpenedBodyV1::Body(plaintext))
+}
+
+fn corrupt(leaf: &LeafV1, why: &str) -> OpenedBodyV1 {
+    tracing::error!(partition = leaf.group, record = leaf.leaf_index, why, "the content of an audit record is corrupt");
+    OpenedBodyV1::Corrupt
 }

@@ -17,7 +17,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::DecisionId;
 
 use crate::audit::reader::details::describe_sources;
-use crate::audit::reader::entry::recorded;
+use crate::audit::reader::entry::recorded_so_far;
 use crate::policy::Policies;
 use crate::rules::view::ControlView;
 
@@ -26,7 +26,8 @@ use crate::rules::view::ControlView;
 /// # Errors
 /// Returns `not-found` if the audit record is not a decision.
 pub async fn explain(policy: Arc<Policies>, id: DecisionId) -> Result<Explanation, Problem> {
-    let (decision, body) = recorded(&policy.reader, id).await?;
+    let (decision, body) = recorded_so_far(&policy.reader, id).await?;
+    let body = body.body();
     let mut decision =
         decision.ok_or_else(|| Problem::new(Code::NotFound, format!("the record {id} is not a decision")))?;
     if let Some(BodyV1::Decision { seen, .. }) = &body

@@ -20,7 +20,8 @@ endpoints! {
 
     /// Get a partition's checkpoint, the signed size and root hash of its audit log.
     ///
-    /// The response is in the C2SP signed note format.
+    /// The response is in the C2SP signed note format. It covers every record that was acknowledged before
+    /// the request, so the request fails while the partition has no leader.
     GetCheckpoint: GET "/v1/audit/checkpoint/{partition}" None, Read => checkpoint,
         |description| { description.path::<GroupId>("partition").text(200, "The signed checkpoint."); };
 

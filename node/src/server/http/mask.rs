@@ -29,8 +29,8 @@ static DETECTORS: LazyLock<Detectors> = LazyLock::new(Detectors::new);
 /// Masks the actions in an operation's response. Response types that contain no actions are left
 /// unchanged.
 pub fn response(response: &mut dyn Any) {
-    if let Some(EntryPage { entries, .. }) = response.downcast_mut() {
-        entries.iter_mut().for_each(|entry| self::response(entry));
+    if let Some(EntryPage { entries, provisional_entries, .. }) = response.downcast_mut() {
+        entries.iter_mut().chain(provisional_entries).for_each(|entry| self::response(entry));
     } else if let Some(EntryView { body, details, .. }) = response.downcast_mut() {
         body.iter_mut().chain(&mut details.action).for_each(action);
         summaries(&mut details.summary, &mut details.source);

@@ -54,6 +54,7 @@ impl Trail {
         let cursors = if query.cursors { (from..end).map(|at| format!("c{}", at + 1)).collect() } else { Vec::new() };
         Ok(EntryPage {
             entries: (from..end).map(entry).collect(),
+            provisional_entries: Vec::new(),
             cursor: format!("c{end}"),
             more: end < self.size,
             missing_partitions: self.silent.clone(),

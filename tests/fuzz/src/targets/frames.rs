@@ -111,6 +111,7 @@ fn peer_message(bytes: &[u8]) -> bool {
         audit::proofs::messages::CoverRequestV1,
         audit::proofs::messages::PublishedRequestV1,
         audit::proofs::messages::WitnessesRequestV1,
+        audit::reader::messages::CommittedRequestV1,
         audit::reader::messages::LeavesRequestV1,
         audit::reader::messages::OpenBodiesRequestV1,
         audit::reader::messages::RecordsRequestV1,

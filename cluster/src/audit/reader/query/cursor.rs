@@ -9,7 +9,8 @@
 //! 4. In version 2 only, the earliest log time to return, which must not be 0.
 //! 5. The number of groups.
 //! 6. The id and position of each group, in ascending order of id.
-//! 7. The CRC-32C of all preceding bytes.
+//! 7. The provisional positions, in the same form as 5 and 6.
+//! 8. The CRC-32C of all preceding bytes.
 //!
 //! All numbers except the two checksums are encoded as LEB128.
 
@@ -20,14 +21,14 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 const VERSION: u8 = 1;
 const VERSION_SINCE: u8 = 2;
-/// Maximum number of groups in a cursor. In the worst case, such a cursor is 20 KB long.
+/// Maximum number of groups in a cursor. In the worst case, their positions take 20 KB.
 const GROUPS_MAX: u64 = 1_024;
 /// Maximum length of an encoded cursor, in bytes.
-const TEXT_MAX: usize = 32 * 1024;
+const TEXT_MAX: usize = 48 * 1024;
 
 /// The position of a query in each Raft group's audit log. A position is the leaf index at which
 /// the search continues, as defined by `Search::from`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Cursor {
     /// `true` if the query returns the oldest entries first.
     pub(super) ascending: bool,
@@ -38,6 +39,8 @@ pub(super) struct Cursor {
     pub(super) since_ns: u64,
     /// The position in each group. A group that is absent is searched from the start.
     pub(super) positions: BTreeMap<u32, u64>,
+    /// For each missing group, the position after the provisional entries that have been returned.
+    pub(super) provisional: BTreeMap<u32, u64>,
 }
 
 impl Cursor {
@@ -49,10 +52,12 @@ impl Cursor {
         if version == VERSION_SINCE {
             put(&mut bytes, self.since_ns);
         }
-        put(&mut bytes, self.positions.len() as u64);
-        for (group, position) in &self.positions {
-            put(&mut bytes, u64::from(*group));
-            put(&mut bytes, *position);
+        for positions in [&self.positions, &self.provisional] {
+            put(&mut bytes, positions.len() as u64);
+            for (group, position) in positions {
+                put(&mut bytes, u64::from(*group));
+                put(&mut bytes, *position);
+            }
         }
         bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
         URL_SAFE_NO_PAD.encode(bytes)
@@ -74,18 +79,11 @@ impl Cursor {
             VERSION_SINCE => take(&mut rest).filter(|since_ns| *since_ns > 0)?,
             _ => return None,
         };
-        let count = take(&mut rest)?;
-        if *ascending > 1 || count > GROUPS_MAX {
-            return None;
-        }
-        let mut positions = BTreeMap::new();
-        for _ in 0..count {
-            let group = u32::try_from(take(&mut rest)?).ok()?;
-            let is_next = positions.last_key_value().is_none_or(|(last, _)| *last < group);
-            positions.insert(group, take(&mut rest).filter(|_| is_next)?);
-        }
+        let positions = take_positions(&mut rest)?;
+        let provisional = take_positions(&mut rest)?;
         let query_hash = u32::from_le_bytes(*query_hash);
-        rest.is_empty().then_some(Self { ascending: *ascending == 1, query_hash, since_ns, positions })
+        let cursor = Self { ascending: *ascending == 1, query_hash, since_ns, positions, provisional };
+        (*ascending <= 1 && rest.is_empty()).then_some(cursor)
     }
 
     /// Returns one cursor per entry, each pointing just past that entry. `entries` yields pairs of
@@ -99,6 +97,17 @@ impl Cursor {
         };
         entries.map(&mut step).collect()
     }
+}
+
+fn take_positions(rest: &mut &[u8]) -> Option<BTreeMap<u32, u64>> {
+    let count = take(rest).filter(|count| *count <= GROUPS_MAX)?;
+    let mut positions = BTreeMap::new();
+    for _ in 0..count {
+        let group = u32::try_from(take(rest)?).ok()?;
+        let is_next = positions.last_key_value().is_none_or(|(last, _)| *last < group);
+        positions.insert(group, take(rest).filter(|_| is_next)?);
+    }
+    Some(positions)
 }
 
 fn put(out: &mut Vec<u8>, mut number: u64) {
@@ -136,9 +145,9 @@ mod tests {
         #[test]
         fn a_cursor_round_trips_and_a_modified_cursor_is_rejected(
             ascending: bool, query_hash: u32, since_ns: u64, positions in prop::collection::btree_map(any::<u32>(), any::<u64>(), 0..40),
-            at in any::<prop::sample::Index>(),
+            provisional in prop::collection::btree_map(any::<u32>(), any::<u64>(), 0..4), at in any::<prop::sample::Index>(),
         ) {
-            let cursor = Cursor { ascending, query_hash, since_ns, positions };
+            let cursor = Cursor { ascending, query_hash, since_ns, positions, provisional };
             let text = cursor.to_text();
             prop_assert_eq!(Cursor::parse(&text), Some(cursor));
             let mut changed = text.into_bytes();
@@ -151,7 +160,7 @@ mod tests {
         fn the_cursor_after_an_entry_advances_only_past_the_returned_entries(
             given in prop::collection::vec((2u32..6, 0u64..9), 1..20), before in prop::collection::btree_map(2u32..8, 0u64..9, 0..5),
         ) {
-            let begun = Cursor { ascending: true, query_hash: 7, since_ns: 5, positions: before.clone() };
+            let begun = Cursor { ascending: true, query_hash: 7, since_ns: 5, positions: before.clone(), ..Cursor::default() };
             let cursors = begun.after_each(given.iter().copied());
             let mut expected = before;
             for ((group, leaf_index), cursor) in given.iter().zip(&cursors) {

@@ -8,7 +8,7 @@
 //! page then ends at the log time where that replica stopped, because the replica may have more
 //! matches beyond it. The other groups' entries beyond that time are deferred to the next page.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use nethical_audit_store::search::{Hit, SearchResult};
 
@@ -19,15 +19,31 @@ pub(super) struct Merged {
     pub(super) hits: Vec<(u32, Hit)>,
     /// The position at which the next page starts, for each group that responded.
     pub(super) positions: BTreeMap<u32, u64>,
-    /// `true` if any group may have more entries.
-    pub(super) more: bool,
+    /// The groups whose position is an entry that could not be read.
+    pub(super) stopped: BTreeSet<u32>,
+    /// The groups that may have more entries.
+    unfinished: BTreeSet<u32>,
 }
 
 impl Merged {
     /// Makes the next page continue at this entry of `group`. Defer entries in reverse page order.
     pub(super) fn defer(&mut self, ascending: bool, group: u32, index: u64) {
-        self.more = true;
+        self.unfinished.insert(group);
         self.positions.insert(group, if ascending { index } else { index.saturating_add(1) });
+    }
+
+    /// Returns `true` if an entry may be returned. The first entry of a group that could not be read
+    /// stops that group, so that the next page continues at it. Pass the entries in page order.
+    pub(super) fn admit(&mut self, ascending: bool, group: u32, index: u64, is_read: bool) -> bool {
+        if !is_read && self.stopped.insert(group) {
+            self.defer(ascending, group, index);
+        }
+        !self.stopped.contains(&group)
+    }
+
+    /// Returns `true` if a group that has not stopped may have more entries.
+    pub(super) fn more(&self) -> bool {
+        !self.unfinished.is_subset(&self.stopped)
     }
 }
 
@@ -47,7 +63,7 @@ pub(super) fn merge(ascending: bool, limit: usize, mut parts: BTreeMap<u32, Sear
     let mut merged = Merged::default();
     let mut hits = BTreeMap::new();
     for (group, found) in parts {
-        merged.more |= !found.is_end;
+        merged.unfinished.extend((!found.is_end).then_some(group));
         merged.positions.insert(group, found.reached);
         hits.extend(found.hits.into_iter().map(|hit| ((group, hit.leaf_index), hit)));
     }

@@ -77,13 +77,14 @@ proptest! {
             let parts: BTreeMap<u32, SearchResult> = asked.map(found).collect();
             let is_whole = parts.len() == grown.len();
             let merged = merge(ascending, limit, parts);
+            let more = merged.more();
             prop_assert!(merged.hits.len() <= limit);
             let times: Vec<u64> = merged.hits.iter().map(|(_, hit)| hit.at_ns).collect();
             let in_order = if ascending { times.is_sorted() } else { times.is_sorted_by(|left, right| left >= right) };
             prop_assert!(in_order, "a page is in order of time");
             given.extend(merged.hits.iter().map(|(group, hit)| (*group, hit.leaf_index)));
             positions.extend(merged.positions);
-            if is_whole && !merged.more {
+            if is_whole && !more {
                 break;
             }
             if page < 20 {
@@ -114,6 +115,35 @@ proptest! {
     }
 
     #[test]
+    fn the_cursor_never_passes_an_entry_that_could_not_be_read(
+        logs in logs(), ascending: bool, limit in 1usize..9, period in 2u64..7,
+    ) {
+        let mut positions: BTreeMap<u32, u64> = BTreeMap::new();
+        let mut seen: Vec<(u32, u64)> = Vec::new();
+        for page in 0u64.. {
+            prop_assert!(page < 5_000, "it comes to an end");
+            let found = |(group, log): (&u32, &Vec<(u64, bool)>)| {
+                (*group, search(log, ascending, positions.get(group).copied(), limit, 100))
+            };
+            let mut merged = merge(ascending, limit, logs.iter().map(found).collect());
+            for (group, hit) in std::mem::take(&mut merged.hits) {
+                let is_read = !(hit.leaf_index + page).is_multiple_of(period);
+                if merged.admit(ascending, group, hit.leaf_index, is_read) {
+                    prop_assert!(is_read);
+                    seen.push((group, hit.leaf_index));
+                }
+            }
+            if !merged.more() && merged.stopped.is_empty() {
+                break;
+            }
+            positions = merged.positions;
+        }
+        seen.sort_unstable();
+        let all = logs.iter().flat_map(|(group, log)| (0..).zip(log).filter(|(_, (_, is))| *is).map(|(index, _)| (*group, index)));
+        prop_assert_eq!(seen, all.collect::<Vec<_>>());
+    }
+
+    #[test]
     fn entries_are_ordered_by_time_across_pages_if_every_group_responds(logs in logs(), ascending: bool, limit in 1usize..9, budget in 4usize..30) {
         let (mut times, mut positions): (Vec<u64>, BTreeMap<u32, u64>) = Default::default();
         loop {
@@ -122,10 +152,10 @@ proptest! {
             };
             let merged = merge(ascending, limit, logs.iter().map(found).collect());
             times.extend(merged.hits.iter().map(|(_, hit)| hit.at_ns));
-            positions = merged.positions;
-            if !merged.more {
+            if !merged.more() {
                 break;
             }
+            positions = merged.positions;
         }
         let in_order = if ascending { times.is_sorted() } else { times.is_sorted_by(|left, right| left >= right) };
         prop_assert!(in_order, "{:?}", times);

@@ -3,25 +3,26 @@
 //! decrypts its body, and the bodies are then filtered with [`TextQuery::matches`].
 //!
 //! Text indexes only narrow down the candidates, so a missing, outdated or corrupt index makes a
-//! search slower but does not change its result. Erased and expired bodies never match. An entry
-//! whose body cannot be decrypted at the moment is returned and marked as unavailable, so that no
-//! match is skipped silently. Each page decrypts a limited number of bodies and returns a cursor to
-//! continue from.
+//! search slower but does not change its result. Erased and expired bodies never match, and a
+//! corrupt body always matches. The page ends at an entry whose body cannot be decrypted at the moment.
+//! Each page decrypts a limited number of bodies and returns a cursor to continue from.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use nethical_audit_store::text::words::TextQuery;
-use nethical_protocol::api::{EntryPage, EntryQuery};
+use nethical_protocol::api::EntryQuery;
 use nethical_protocol::error::Problem;
+use nethical_protocol::ids::GroupId;
 use nethical_protocol::limits::{PAGE_CONTENT_BYTES_MAX, SEARCH_PAGE_MAX, TEXT_BODIES_MAX};
 use nethical_protocol::size::PageBudget;
 use nethical_protocol::sometimes;
 
 use crate::audit::reader::AuditReader;
+use crate::audit::reader::barrier::Barrier;
 use crate::audit::reader::open_body::Opened;
 use crate::audit::reader::open_body::open_page;
-use crate::audit::reader::query::{Page, all, malformed, merge, record_of_hit};
+use crate::audit::reader::query::{Page, Paging, all, malformed, merge, record_of_hit};
 use crate::audit::reader::{StoredRecord, entry};
 use crate::rules::view::ControlView;
 
@@ -49,21 +50,26 @@ struct Round {
     judged: usize,
     /// The positions of the matching candidates in the candidate list.
     matching: Vec<usize>,
-    /// The records that match or could not be checked, each with its decryption result.
+    /// The matching records, each with its decryption result.
     found: Vec<(StoredRecord, Opened)>,
+    /// The group of the next candidate, if its body is temporarily unavailable.
+    unreadable: Option<GroupId>,
 }
 
 /// Builds one page of entries whose bodies match `text`.
 pub(super) async fn page(
     reader: &Arc<AuditReader>,
-    view: &ControlView,
-    page: Page,
+    paging: &Paging,
+    groups: &[GroupId],
+    barrier: &Barrier,
     text: &TextQuery,
-) -> Result<EntryPage, Problem> {
-    let Page { groups, mut request, mut cursor, limit, with_cursors } = page;
+) -> Result<Page, Problem> {
+    let limit = paging.limit;
+    let mut request = paging.request.clone();
+    let mut cursor = paging.cursor.clone();
     let mut found = Vec::new();
     let mut cursors = Vec::new();
-    let mut whole = EntryPage::default();
+    let mut whole = Page::default();
     let mut opened = 0;
     let mut budget = PageBudget::new(PAGE_CONTENT_BYTES_MAX);
     let clock = reader.env.clock.clone();
@@ -71,8 +77,8 @@ pub(super) async fn page(
     for _ in 0..ROUNDS_MAX {
         let wanted = (TEXT_BODIES_MAX - opened).min(SEARCH_PAGE_MAX);
         request.limit = wanted as u32;
-        let (responses, missing_partitions) = all(reader, &groups, &request, &cursor.positions).await;
-        whole.missing_partitions = missing_partitions;
+        let (responses, unsearched) = all(reader, groups, &request, &cursor.positions, barrier).await;
+        whole.gaps.unsearched = unsearched;
         let candidates = merge::merge(cursor.ascending, wanted, responses.clone());
         let round = judge(reader, &candidates.hits, text, limit - found.len(), &mut budget).await?;
         // If the page filled up before all candidates were checked, merge again so that the cursor
@@ -82,26 +88,25 @@ pub(super) async fn page(
             false => candidates,
         };
         opened += round.judged;
-        if with_cursors {
+        if paging.with_cursors {
             let behind = cursor.after_each(merged.hits.iter().map(|(group, hit)| (*group, hit.leaf_index)));
             cursors.extend(round.matching.iter().filter_map(|at| behind.get(*at).cloned()));
         }
         found.extend(round.found);
+        whole.gaps.unreadable.extend(round.unreadable);
+        whole.more = merged.more();
         cursor.positions.extend(merged.positions);
-        whole.more = merged.more;
         let is_spent = opened >= TEXT_BODIES_MAX || budget.is_exceeded() || clock.now() >= until;
-        if found.len() >= limit || is_spent || !merged.more || !whole.missing_partitions.is_empty() {
+        if found.len() >= limit || is_spent || !whole.more || !whole.gaps.is_empty() {
             break;
         }
     }
     sometimes!(!found.is_empty(), "a text search found records");
-    whole.cursor = cursor.to_text();
-    if let Some(last) = cursors.last_mut() {
-        last.clone_from(&whole.cursor);
-    }
+    let view = reader.rules.view();
+    whole.cursor = cursor;
     whole.cursors = cursors;
     whole.entries =
-        found.into_iter().map(|(record, opened)| entry::entry_view(reader, view, &record, opened)).collect();
+        found.into_iter().map(|(record, opened)| entry::entry_view(reader, &view, &record, opened)).collect();
     Ok(whole)
 }
 
@@ -114,7 +119,7 @@ async fn judge(
     limit: usize,
     budget: &mut PageBudget,
 ) -> Result<Round, Problem> {
-    let mut round = Round { judged: 0, matching: Vec::new(), found: Vec::new() };
+    let mut round = Round { judged: 0, matching: Vec::new(), found: Vec::new(), unreadable: None };
     for some in hits.chunks(OPENED_AT_ONCE.min(limit.saturating_mul(2)).max(1)) {
         let records =
             some.iter().map(|(group, hit)| record_of_hit(*group, hit.clone())).collect::<Result<Vec<_>, _>>()?;
@@ -126,7 +131,11 @@ async fn judge(
             }
             let is_found = match &opened {
                 Opened::Body(body) => text.matches(body),
-                Opened::Unavailable(_) => true,
+                Opened::Corrupt => true,
+                Opened::Unavailable(_) => {
+                    round.unreadable = Some(GroupId(record.leaf.group));
+                    return Ok(round);
+                }
                 Opened::None | Opened::Erased | Opened::Expired => false,
             };
             if is_found {
