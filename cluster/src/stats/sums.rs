@@ -24,12 +24,13 @@ use nethical_protocol::action::price::TOKENS;
 use nethical_protocol::api::{StatsBy, StatsQuery, StatsView, check_name};
 use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{GroupId, KeyedId, LogId, NodeId};
+use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, LogId, NodeId};
 use nethical_protocol::limits::FRAME_BYTES_MAX;
 use nethical_protocol::settings::privacy::PrivacyMode;
 use nethical_protocol::time::rfc3339;
 
-use crate::replicas::leaders::{call_leaders, local_leader};
+use crate::audit::reader::barrier::{self, CONFIRM_TIMEOUT};
+use crate::replicas::leaders::{call_leaders, confirmed_local_leader};
 use crate::rules::view::{ControlView, Tenant};
 use crate::runtime::message::{encoded, message};
 use crate::runtime::rpc::leader_responses;
@@ -89,6 +90,8 @@ message! {
         pub more: bool,
         /// Whether the aggregates cover all audit leaves.
         pub is_complete: bool,
+        /// Revision of the configuration that the partition has applied.
+        pub revision: ControlRevision,
     }
 
     /// Requests the aggregate file of a completed hour from a replica.
@@ -152,10 +155,11 @@ impl HourRequestV1 {
 }
 
 impl SumsRequestV1 {
-    /// Runs the query against this replica's aggregates. Fails unless this node leads the
-    /// partition.
+    /// Runs the query against this replica's aggregates. Fails unless a quorum confirms that this node
+    /// leads the partition.
     pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> SumsResponseV1 {
-        let (replica, _) = local_leader(&stats.replicas, self.group)?;
+        let (replica, _) = confirmed_local_leader(&stats.replicas, self.group, CONFIRM_TIMEOUT).await?;
+        let revision = replica.machine.lock().ledger.control_revision();
         let (grouped, is_complete) = match self.user {
             Some(user) => Box::pin(read_user(&stats, &replica.store, user, self.query.clone())).await?,
             None => read_local(&stats, &replica.store, self.query.clone()).await?,
@@ -170,7 +174,7 @@ impl SumsRequestV1 {
         };
         let groups = largest.take(GROUPS_MAX).map(bounded).collect();
         let totals = grouped.totals.into_iter().collect();
-        Ok(SumsV1 { log: replica.store.log(), groups, totals, more, is_complete })
+        Ok(SumsV1 { log: replica.store.log(), groups, totals, more, is_complete, revision })
     }
 }
 
@@ -248,12 +252,18 @@ pub(crate) async fn count(
     let reach = stats.replicas.reach(asked.tenant.as_deref(), asked.home.as_deref())?;
     let requests =
         reach.partitions.iter().map(|group| (*group, SumsRequestV1 { group: *group, query: query.clone(), user }));
-    let (answers, mut silent) = call_leaders(&stats.replicas, requests.collect(), TIMEOUT).await;
+    let (answers, _) = call_leaders(&stats.replicas, requests.collect(), TIMEOUT).await;
     if user.is_some() && answers.values().any(|sums| !sums.is_complete) {
         let detail = "counting this user's records would read too much of the audit trail; choose a shorter period";
         return Err(Problem::new(Code::TooLarge, detail));
     }
-    silent.extend(answers.iter().filter(|(_, sums)| !sums.is_complete).map(|(group, _)| group.0));
+
+    // A newer configuration may have partitions that the query did not cover.
+    let revision = answers.values().map(|sums| sums.revision).max().unwrap_or_default();
+    let is_current = barrier::await_revision(&stats.replicas, revision).await.is_ok();
+    let reach = stats.replicas.reach(asked.tenant.as_deref(), asked.home.as_deref())?;
+    let is_counted = |group: &GroupId| is_current && answers.get(group).is_some_and(|sums| sums.is_complete);
+    let silent = reach.partitions.iter().filter(|group| !is_counted(group)).map(|group| group.0).collect();
     let more = answers.values().any(|sums| sums.more);
     let mut groups = BTreeMap::<GroupKey, Group>::new();
     let mut totals = BTreeMap::<GroupKey, Group>::new();

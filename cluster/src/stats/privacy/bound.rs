@@ -15,7 +15,8 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::time::rfc3339;
 
-use crate::replicas::leaders::local_leader;
+use crate::audit::reader::barrier::CONFIRM_TIMEOUT;
+use crate::replicas::leaders::confirmed_local_leader;
 use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
 use crate::stats::Stats;
@@ -47,10 +48,10 @@ leader_responses! {
 }
 
 impl BoundedSumsRequestV1 {
-    /// Computes the counts from this replica's hourly aggregates. Fails unless this node leads the
-    /// partition.
+    /// Computes the counts from this replica's hourly aggregates. Fails unless a quorum confirms
+    /// that this node leads the partition.
     pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> BoundedSumsResponseV1 {
-        let (replica, _) = local_leader(&stats.replicas, self.group)?;
+        let (replica, _) = confirmed_local_leader(&stats.replicas, self.group, CONFIRM_TIMEOUT).await?;
         let mut by_agent = self.query.clone();
         by_agent.by.push(StatsBy::Agent);
         let (grouped, is_complete) = sums::read_local(&stats, &replica.store, by_agent).await?;
