@@ -21,8 +21,8 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::GroupId;
 
 use super::Page;
-use crate::audit::reader::AuditReader;
 use crate::audit::reader::open_body::{self, Opened};
+use crate::audit::reader::{AuditReader, barrier};
 use crate::policy::Policies;
 use crate::rules::validation::ValidBundle;
 
@@ -59,13 +59,15 @@ pub async fn check(policy: &Policies, tenant: Option<&str>, candidate: ValidBund
         tally: Tally { partitions_unread: groups.len(), ..Tally::default() },
     };
     let share = SAMPLE_DECISIONS.div_ceil(groups.len().max(1));
+    let barrier = barrier::within(&policy.reader, &groups, TIME_MAX).await;
     let until = clock.now() + TIME_MAX;
     for group in groups {
+        let Some(size) = barrier.size(group) else { continue };
         let left = until.saturating_sub(clock.now());
         if left.is_zero() {
             break;
         }
-        if let Some(Ok(())) = timeout(&*clock, left, sampler.read(&policy.reader, group, share, until)).await {
+        if let Some(Ok(())) = timeout(&*clock, left, sampler.read(&policy.reader, group, size, share, until)).await {
             sampler.tally.partitions_unread -= 1;
         }
     }
@@ -95,16 +97,17 @@ struct Sampler {
 
 impl Sampler {
     /// Replays up to `wanted` of the newest allowed decisions in a partition, and up to as many
-    /// stopped decisions among the same records. `until` is a deadline in monotonic time.
+    /// stopped decisions among the same records. `end` is the size of the log, and `until` is a
+    /// deadline in monotonic time.
     async fn read(
         &mut self,
         reader: &Arc<AuditReader>,
         group: GroupId,
+        mut end: u64,
         mut wanted: usize,
         until: Duration,
     ) -> Result<(), Problem> {
         let mut stopped_wanted = wanted;
-        let mut end = reader.size(group).await?;
         let mut first = end.saturating_sub(SCAN_LEAVES_MAX);
         while end > first && wanted > 0 && reader.env.clock.now() < until {
             let start = end.saturating_sub(STEP_LEAVES).max(first);
