@@ -174,6 +174,11 @@ impl Notifications {
         let referenced: Vec<_> =
             records.values().filter_map(|record| details::about(&view, &record.leaf)).sorted().dedup().collect();
         let decisions: BTreeMap<_, _> = details::read_each(&self.reader, referenced).collect().await;
+        // Do not delay an event for a decision in another partition, which only adds names to it.
+        let is_unavailable = |record: &OpenRecord| record.leaf.group == log.group.0 && record.body.is_unavailable();
+        if records.values().chain(decisions.values()).any(is_unavailable) {
+            return Err(DeliveryError::transient("the content of the event's audit record cannot currently be read"));
+        }
         let mut describer = RecordDescriber::new(&view, &self.reader.prepared.detectors);
         let write = |found: &Found| {
             let record = records.get(&id(found))?;
