@@ -104,8 +104,8 @@ pub enum AuditCommand {
     /// Search the audit records of the whole cluster.
     #[command(after_help = "Lists the newest records first, one page at a time. Each page ends with a cursor that \
         marks its position. Pass it to --cursor to get the next page; no record is skipped or repeated.\n\n\
-        Exits with 10 if a partition did not respond. That partition's records are then missing from the results, and \
-        the error names the partition.\n\n\
+        Exits with 10 if a partition could not be read completely, and names the partition. The records that one of its \
+        replicas still has are then listed separately, without their content.\n\n\
         Examples:\n  nethical audit query --tenant airline --agent gpt-4o-airline-00 --limit 20\n  \
         nethical audit query --verdict block --since 7d -o json\n  \
         nethical audit query --tenant airline --tool refund --risk-min 700 --all")]
@@ -123,7 +123,8 @@ pub enum AuditCommand {
     Report(report::ReportArgs),
     /// Check that the decisions of a load test are in the audit trail.
     #[command(after_help = "Exits with 1 if a decision that `nethical load` received is missing from the audit trail \
-        or differs from its record, or if a request was executed twice.\n\n\
+        or differs from its record, or if a request was executed twice. Exits with 10 if a partition could not be \
+        read.\n\n\
         Examples:\n  nethical load --rps 500 --duration 30 --journal load.journal\n  \
         nethical audit compare load.journal")]
     Compare {

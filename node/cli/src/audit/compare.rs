@@ -1,6 +1,6 @@
 //! `nethical audit compare`: compares the decisions that a client received with the audit trail.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::ensure;
@@ -13,7 +13,7 @@ use crate::audit::recorded;
 use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::Admin;
 use crate::load::journal::{self, DecisionRecord, Record};
-use crate::output::Format;
+use crate::output::{self, Format};
 
 /// Maximum number of pages to read, at 1,000 entries per page. This limit allows ten million
 /// decisions, which take about 2 GB of memory.
@@ -43,6 +43,7 @@ pub async fn run(journal: &Path, endpoint: &EndpointArgs, format: Format) -> any
     for tenant in tenants(&records) {
         own.extend(recorded(&admin, Some(tenant)).await?);
     }
+    restore_request_ids(&mut own, &acknowledged);
     own.retain(|record| sent.contains(record.request_id.as_str()));
     let known: BTreeSet<&str> = acknowledged.iter().map(|record| record.request_id.as_str()).collect();
     let unacknowledged = own.iter().filter(|record| !known.contains(record.request_id.as_str())).count();
@@ -77,6 +78,18 @@ fn split(records: &[Record]) -> (BTreeSet<&str>, Vec<DecisionRecord>) {
     (sent, answered)
 }
 
+/// Fills in the request ids of acknowledged decisions whose bodies were erased or have expired. Their
+/// leaves still have the decision id, the verdict and the hash.
+fn restore_request_ids(recorded: &mut [DecisionRecord], acknowledged: &[DecisionRecord]) {
+    let requests: BTreeMap<&str, &String> =
+        acknowledged.iter().map(|record| (record.decision_id.as_str(), &record.request_id)).collect();
+    for record in recorded.iter_mut().filter(|record| record.request_id.is_empty()) {
+        if let Some(request_id) = requests.get(record.decision_id.as_str()) {
+            record.request_id.clone_from(request_id);
+        }
+    }
+}
+
 /// Returns the tenants of the requests in a journal.
 fn tenants(records: &[Record]) -> BTreeSet<&str> {
     records
@@ -91,12 +104,13 @@ fn tenants(records: &[Record]) -> BTreeSet<&str> {
 /// Reads the decisions of one tenant, or of all tenants, from the audit trail through one node.
 pub async fn recorded(admin: &Admin, tenant: Option<&str>) -> anyhow::Result<Vec<DecisionRecord>> {
     let tenant = tenant.map(str::to_owned);
-    let query = EntryQuery { tenant, limit: Some(1_000), order: Some("asc".to_owned()), ..Default::default() };
+    let kind = Some("decision".to_owned());
+    let query = EntryQuery { tenant, kind, limit: Some(1_000), order: Some("asc".to_owned()), ..Default::default() };
     let mut records = Vec::new();
     let mut pages = Pages::of(admin.clone(), query);
     for _ in 0..PAGES_MAX {
         let page = pages.next().await?;
-        pages.require_complete(&page).await?;
+        let has_more = pages.has_more(&page).await?;
         records.extend(page.entries.into_iter().filter_map(|entry| {
             let decision = entry.decision?;
             Some(DecisionRecord {
@@ -106,7 +120,8 @@ pub async fn recorded(admin: &Admin, tenant: Option<&str>) -> anyhow::Result<Vec
                 leaf_hash: entry.leaf_hash,
             })
         }));
-        if !page.more {
+        if !has_more {
+            output::warn_of_lost(&page.lost_records);
             return Ok(records);
         }
     }
@@ -121,6 +136,19 @@ mod tests {
     use super::*;
     use nethical_protocol::decision::Verdict;
     use nethical_protocol::error::{Class, Code};
+
+    #[test]
+    fn a_decision_whose_body_was_erased_counts_as_recorded() {
+        let acknowledged = [DecisionRecord {
+            request_id: "r1".into(),
+            decision_id: "2.1.7".into(),
+            verdict: Verdict::Allow,
+            leaf_hash: "h".into(),
+        }];
+        let mut erased = [DecisionRecord { request_id: String::new(), ..acknowledged[0].clone() }];
+        restore_request_ids(&mut erased, &acknowledged);
+        assert!(recorded::acknowledged_decisions_are_recorded_once(&acknowledged, &erased).is_empty());
+    }
 
     #[test]
     fn a_journal_splits_into_sent_requests_and_received_decisions() {

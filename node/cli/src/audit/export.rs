@@ -135,10 +135,8 @@ async fn write_all(
             return Ok(false);
         }
         spinner.set_message(format!("exporting: {} entries", sink.entries()));
-        // Fail if a partition did not respond, so that the export does not appear complete. A later
-        // run fetches the missing entries.
-        pages.require_complete(&page).await?;
-        if !page.more {
+        // If a partition stays missing, this fails, and a later run fetches its entries.
+        if !pages.has_more(&page).await? {
             return Ok(true);
         }
     }

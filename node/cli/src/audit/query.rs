@@ -15,7 +15,7 @@ use nethical_protocol::time::rfc3339;
 use super::{EndpointArgs, time};
 use crate::connect::homes::answer_of;
 use crate::connect::http::Admin;
-use crate::connect::outages;
+use crate::connect::outages::{self, Retries};
 use crate::output::{self, Exit, Format, or_dash, stop};
 use crate::when::TimeArg;
 
@@ -187,6 +187,8 @@ pub struct Pages {
     admin: Admin,
     /// The query for the next page, including its cursor.
     query: EntryQuery,
+    /// The retries since the last complete page.
+    retries: Retries,
 }
 
 impl Pages {
@@ -198,7 +200,7 @@ impl Pages {
 
     /// Creates a pager that starts with the page that `query` requests.
     pub fn of(admin: Admin, query: EntryQuery) -> Self {
-        Self { admin, query }
+        Self { admin, query, retries: Retries::default() }
     }
 
     /// Fetches the next page.
@@ -218,6 +220,7 @@ impl Pages {
             page.missing_partitions.extend(part.missing_partitions);
             page.lost_records.extend(part.lost_records);
             page.entries.extend(part.entries);
+            page.provisional_entries.extend(part.provisional_entries);
             page.cursor = part.cursor;
             page.more = page.more || part.more;
             match self.query.order.as_deref() {
@@ -232,6 +235,23 @@ impl Pages {
     /// Calls [`warn_of_unknown_names`] for this query.
     pub async fn explain_empty(&self) {
         warn_of_unknown_names(&self.admin, &self.query).await;
+    }
+
+    /// Returns `true` unless `page` completes the results. If only missing partitions are left, it
+    /// pauses first, so that the next page retries them.
+    ///
+    /// # Errors
+    /// Fails with exit code 10 once the retries have ended.
+    pub async fn has_more(&mut self, page: &EntryPage) -> anyhow::Result<bool> {
+        if page.missing_partitions.is_empty() {
+            self.retries = Retries::default();
+            return Ok(page.more);
+        }
+        let has_progress = page.more && !page.entries.is_empty();
+        if !has_progress && !self.retries.pause().await {
+            self.require_complete(page).await?;
+        }
+        Ok(true)
     }
 
     /// Fails if the entries of some partitions are missing from `page`.
@@ -267,10 +287,18 @@ pub async fn warn_of_unknown_names(admin: &Admin, query: &EntryQuery) {
 /// requests, because a node can return a short page even though more entries exist.
 async fn collect(pages: &mut Pages, wanted: usize, spinner: &ProgressBar) -> anyhow::Result<EntryPage> {
     let mut page = pages.next().await?;
-    while page.entries.len() < wanted && page.more && page.missing_partitions.is_empty() {
-        pages.query.limit = Some((wanted - page.entries.len()).min(PAGE_MAX));
+    let count = |page: &EntryPage| page.entries.len() + page.provisional_entries.len();
+    // A partition that returns no provisional entries either may cost a timeout on every page.
+    let is_stalled = |page: &EntryPage| !page.missing_partitions.is_empty() && page.provisional_entries.is_empty();
+    let mut has_stalled = is_stalled(&page);
+    while count(&page) < wanted && page.more && !has_stalled {
+        pages.query.limit = Some((wanted - count(&page)).min(PAGE_MAX));
         let next = pages.next().await?;
+        has_stalled = is_stalled(&next);
         page.entries.extend(next.entries);
+        // A partition that has recovered returns its provisional entries again.
+        page.provisional_entries.retain(|entry| next.missing_partitions.contains(&entry.decision_id.log.group.0));
+        page.provisional_entries.extend(next.provisional_entries);
         page.cursor = next.cursor;
         page.more = next.more;
         page.missing_partitions = next.missing_partitions;
@@ -301,6 +329,10 @@ pub async fn run(args: QueryArgs, format: Format) -> anyhow::Result<()> {
 
 fn print(page: &EntryPage, filter: FilterArgs) -> anyhow::Result<()> {
     output::print_rows(&COLUMNS, rows(&page.entries), "no entries")?;
+    if !page.provisional_entries.is_empty() {
+        output::print_line("\nprovisional entries, from replicas that may lag and cannot decrypt their content:")?;
+        output::print_rows(&COLUMNS, rows(&page.provisional_entries), "no entries")?;
+    }
     if page.more {
         output::remark(&format!("more: {}", filter.continuation_flags(&page.cursor)));
     }

@@ -1,10 +1,33 @@
 //! Explains incomplete results. A response lists the partitions that are missing from it, but not
 //! the cause, so the cause is taken from the outages in the cluster's status.
 
+use std::time::{Duration, Instant};
+
 use nethical_protocol::api::GetStatus;
 
 use super::http::Admin;
 use crate::output::{Exit, stop};
+
+/// Time for which a command that needs complete results retries. It covers an election.
+const RETRY_TIME: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Bounds the retries of a command that needs complete results.
+#[derive(Debug, Default)]
+pub struct Retries {
+    first_failure: Option<Instant>,
+}
+
+impl Retries {
+    /// Pauses before another attempt. Returns `false` instead if ten seconds have passed since the first call.
+    pub async fn pause(&mut self) -> bool {
+        if self.first_failure.get_or_insert_with(Instant::now).elapsed() >= RETRY_TIME {
+            return false;
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+        true
+    }
+}
 
 /// Returns the outages that the cluster reports. The list is empty if the request fails.
 pub async fn list(admin: &Admin) -> Vec<String> {

@@ -94,6 +94,7 @@ export function readEntries(query: EntryQuery) {
 /**
  * Queries audit records. The node can return an empty page even though more records follow, so up to 20 consecutive
  * empty pages are skipped. An incomplete page is returned at once, because each read may wait for a failed partition.
+ * The provisional records of such a partition follow the page's other records.
  */
 export function useEntries(query: EntryQuery, every: number | false = false) {
   async function read(cursor?: string) {
@@ -102,7 +103,7 @@ export function useEntries(query: EntryQuery, every: number | false = false) {
       if (page.missing_partitions?.length && !page.remote_homes?.length) break;
       page = await readEntries({ ...query, cursor: page.cursor });
     }
-    return page;
+    return { ...page, entries: [...page.entries, ...(page.provisional_entries ?? [])] };
   }
   return usePages(["entries", query], read, (page) => (page.more ? page.cursor : undefined), every);
 }
