@@ -3,6 +3,7 @@
 
 use super::draft::{PlanBuilder, buggify, cut};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
+use crate::plan::AdminOpKind;
 use crate::plan::fault::Fault;
 
 /// The network partition scenarios.
@@ -48,6 +49,17 @@ pub const SCENARIOS: &[Scenario] = &[
             (0..5)
                 .fold(PlanBuilder::three(seed), |draft, turn| draft.alone(8_000 + turn * 4_000, 3_000, &[turn % 3 + 1]))
                 .done()
+        },
+    },
+    Scenario {
+        name: "reads-through-an-isolated-node",
+        what: "The audit trail is read through all nodes while one of them is isolated, and that node must not report \
+               an acknowledged decision as absent.",
+        expected: Expected::Good,
+        seen: &["a request needed more than one attempt"],
+        bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
+        build: |seed| {
+            PlanBuilder::three(seed).alone(8_000, 10_000, &[3]).order(9_000, AdminOpKind::Read { for_ms: 9_000 }).done()
         },
     },
     Scenario {
