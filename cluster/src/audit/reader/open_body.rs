@@ -41,6 +41,8 @@ use crate::replicas::leaders::{confirmed_local_leader, read_leader};
 const ASKED_MAX: usize = 256;
 /// No more bodies are added to a response once its decrypted bodies exceed this many bytes.
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
+/// Maximum distance between requested records that are read from the disk together.
+const READ_AHEAD: u64 = 64;
 /// No more bodies are added to a response after this time. A slow leader therefore returns some bodies
 /// instead of running into the reader's timeout.
 const ANSWER_TIME: Duration = Duration::from_millis(500);
@@ -201,20 +203,29 @@ pub async fn open_page(reader: &Arc<AuditReader>, found: &[StoredRecord]) -> Vec
 async fn open_groups(reader: &Arc<AuditReader>, found: &[StoredRecord]) -> Vec<Opened> {
     let mut by_group: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
     (0..found.len()).for_each(|at| by_group.entry(GroupId(found[at].leaf.group)).or_default().push(at));
-    let asked = by_group.into_iter().map(|(group, positions)| async move {
+    let topology = reader.topology.now();
+    let region = topology.region(reader.options.node);
+    let (near, distant): (Vec<_>, Vec<_>) = by_group
+        .into_iter()
+        .partition(|(group, _)| topology.home_of(*group).is_none_or(|home| home.spec.region == region));
+    let open_group = |(group, positions): (GroupId, Vec<usize>)| async move {
         let share = PAGE_CONTENT_BYTES_MAX / found.len() * positions.len();
         let records: Vec<(u64, &[u8])> =
             positions.iter().map(|at| (found[*at].leaf.leaf_index, found[*at].stored.as_slice())).collect();
         let opened = open_leading(reader, group, &records, share).await;
         positions.into_iter().zip(opened)
-    });
+    };
     // Query the Raft groups one after another, so that decrypting a single page of results does not
     // occupy all cores. If a group is slow, start the next one without waiting for it. Otherwise
-    // the timeouts of several groups without a leader would add up.
+    // the timeouts of several groups without a leader would add up. The groups of other regions
+    // start at once, or their round trips would add up.
     let mut pending = FuturesUnordered::new();
     let mut all: BTreeMap<usize, Opened> = BTreeMap::new();
-    for next in asked {
-        pending.push(next);
+    for group in distant {
+        pending.push(open_group(group));
+    }
+    for group in near {
+        pending.push(open_group(group));
         all.extend(timeout(&*reader.env.clock, STAGGER, pending.next()).await.flatten().into_iter().flatten());
     }
     while let Some(opened) = pending.next().await {
@@ -244,8 +255,10 @@ impl OpenBodiesRequestV1 {
         let mut bytes = 0;
         let mut has_passed = false;
         let until = reader.env.clock.now() + ANSWER_TIME;
-        for index in self.indexes.iter().take(ASKED_MAX) {
-            let response = match read(&reader, self.group, *index).await {
+        let indexes = &self.indexes[..self.indexes.len().min(ASKED_MAX)];
+        let mut ahead = BTreeMap::new();
+        for at in 0..indexes.len() {
+            let response = match read(&reader, self.group, &indexes[at..], &mut ahead).await {
                 Ok((leaf, stored)) => {
                     if !has_passed && is_due(&reader, &replica, &leaf, &stored) {
                         has_passed = true;
@@ -267,9 +280,26 @@ impl OpenBodiesRequestV1 {
     }
 }
 
-async fn read(reader: &AuditReader, group: u32, index: u64) -> Result<(LeafV1, Vec<u8>), Failure> {
-    let found = reader.record(GroupId(group), index).await.map_err(|problem| problem.detail)?;
-    let (leaf, stored) = found.records.into_iter().next().ok_or("the audit record is not available yet")?;
+/// Reads the record at the first of `indexes`, which must not be empty. Closely following records are read
+/// with it into `ahead`, because every read fetches a whole frame of the segment.
+async fn read(
+    reader: &AuditReader,
+    group: u32,
+    indexes: &[u64],
+    ahead: &mut BTreeMap<u64, (Vec<u8>, Vec<u8>)>,
+) -> Result<(LeafV1, Vec<u8>), Failure> {
+    let first = indexes[0];
+    if !ahead.contains_key(&first) {
+        let distances = indexes.iter().map_while(|index| index.checked_sub(first));
+        let count = distances.take_while(|distance| *distance < READ_AHEAD).max().unwrap_or(0) + 1;
+        let mut batch = reader.leaves(GroupId(group), first, count).await;
+        if count > 1 && batch.is_err() {
+            // A damaged frame that follows the record must not make it unavailable.
+            batch = reader.leaves(GroupId(group), first, 1).await;
+        }
+        *ahead = (first..=u64::MAX).zip(batch.map_err(|problem| problem.detail)?.records).collect();
+    }
+    let (leaf, stored) = ahead.remove(&first).ok_or("the audit record does not exist or is lost")?;
     Ok((LeafV1::decode(&leaf)?, stored))
 }
 

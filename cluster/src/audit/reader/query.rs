@@ -52,6 +52,8 @@ const LIMIT_DEFAULT: usize = 50;
 /// Approximate limit on the total size of the leaves and bodies that all groups return for one
 /// page, in bytes.
 const PAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Minimum number of entries that a group is asked for, unless the page is smaller.
+const SHARE_MIN: usize = 100;
 /// Maximum number of groups that are queried concurrently.
 const GROUPS_AT_ONCE: usize = 64;
 /// Timeout for one replica to return its results for a page.
@@ -297,7 +299,7 @@ async fn read_page(
         return Box::pin(text::page(reader, paging, groups, barrier, text)).await;
     }
     let ascending = paging.cursor.ascending;
-    let (results, unsearched) = all(reader, groups, &paging.request, &paging.cursor.positions, barrier).await;
+    let (results, unsearched) = search_page(reader, paging, groups, barrier).await;
     let mut merged = merge::merge(ascending, paging.limit, results);
     let hits = std::mem::take(&mut merged.hits);
     let mut ids: Vec<(u32, u64)> = hits.iter().map(|(group, hit)| (*group, hit.leaf_index)).collect();
@@ -322,6 +324,28 @@ async fn read_page(
     let unreadable = merged.stopped.iter().copied().map(GroupId).collect();
     cursor.positions.extend(merged.positions);
     Ok(Page { entries, cursors, cursor, more, gaps: Gaps { unsearched, unreadable } })
+}
+
+/// Searches `groups` for enough entries to fill a page. Each group first returns twice its share. If
+/// each returned a whole page, an export would transfer every record once per group.
+async fn search_page(
+    reader: &AuditReader,
+    paging: &Paging,
+    groups: &[GroupId],
+    barrier: &Barrier,
+) -> (BTreeMap<u32, SearchResult>, Vec<GroupId>) {
+    let Cursor { ascending, positions, .. } = &paging.cursor;
+    let share = (2 * paging.limit).div_ceil(groups.len().max(1)).max(SHARE_MIN).min(paging.limit);
+    let request = SearchRequestV1 { limit: share as u32, ..paging.request.clone() };
+    let (mut results, unsearched) = all(reader, groups, &request, positions, barrier).await;
+    if share < paging.limit && !merge::fills_page(*ascending, paging.limit, &results) {
+        let is_cut =
+            |group: &GroupId| results.get(&group.0).is_some_and(|found| !found.is_end && found.hits.len() >= share);
+        let cut: Vec<GroupId> = groups.iter().copied().filter(is_cut).collect();
+        let (longer, _) = all(reader, &cut, &paging.request, positions, barrier).await;
+        results.extend(longer);
+    }
+    (results, unsearched)
 }
 
 /// Returns the next provisional entries of `groups` from any of their replicas, and advances the page's

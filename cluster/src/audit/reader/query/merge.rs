@@ -47,8 +47,7 @@ impl Merged {
     }
 }
 
-/// Merges the search results of several groups into a page of at most `limit` entries. Each group
-/// must have been searched with the same `limit`.
+/// Merges the search results of several groups into a page of at most `limit` entries.
 pub(super) fn merge(ascending: bool, limit: usize, mut parts: BTreeMap<u32, SearchResult>) -> Merged {
     let mut all = Vec::new();
     for (group, found) in &mut parts {
@@ -77,6 +76,15 @@ pub(super) fn merge(ascending: bool, limit: usize, mut parts: BTreeMap<u32, Sear
     merged.hits =
         all.into_iter().filter_map(|(_, group, index)| Some((group, hits.remove(&(group, index))?))).collect();
     merged
+}
+
+/// Returns `true` if `parts` has at least `limit` entries that precede everything that has not been
+/// searched yet.
+pub(super) fn fills_page(ascending: bool, limit: usize, parts: &BTreeMap<u32, SearchResult>) -> bool {
+    let reached = parts.values().filter(|found| !found.is_end).map(|found| found.reached_ns);
+    let horizon = if ascending { reached.min() } else { reached.max() };
+    let is_known = |hit: &&Hit| horizon.is_none_or(|at| if ascending { hit.at_ns <= at } else { hit.at_ns >= at });
+    parts.values().flat_map(|found| &found.hits).filter(is_known).count() >= limit
 }
 
 /// Returns the sort key of each of a group's hits. The key is normally the hit's log time. However,

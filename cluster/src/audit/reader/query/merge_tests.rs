@@ -144,6 +144,21 @@ proptest! {
     }
 
     #[test]
+    fn shorter_searches_that_fill_a_page_give_the_same_times_as_whole_ones(
+        logs in logs(), ascending: bool, limit in 1usize..9, share in 1usize..9,
+    ) {
+        let searched = |count: usize| -> BTreeMap<u32, SearchResult> {
+            logs.iter().map(|(group, log)| (*group, search(log, ascending, None, count, 100))).collect()
+        };
+        let times = |count: usize| -> Vec<u64> {
+            merge(ascending, limit, searched(count)).hits.iter().map(|(_, hit)| hit.at_ns).collect()
+        };
+        if fills_page(ascending, limit, &searched(share)) {
+            prop_assert_eq!(times(share), times(limit));
+        }
+    }
+
+    #[test]
     fn entries_are_ordered_by_time_across_pages_if_every_group_responds(logs in logs(), ascending: bool, limit in 1usize..9, budget in 4usize..30) {
         let (mut times, mut positions): (Vec<u64>, BTreeMap<u32, u64>) = Default::default();
         loop {
