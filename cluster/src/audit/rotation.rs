@@ -26,6 +26,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 
 use nethical_audit::keys::seeds::{ClusterSeed, CosignerSeed};
+use nethical_audit::signing_keys::Endorsement;
 use nethical_audit_store::checkpoint::Public;
 use nethical_env::{self, Env, timeout};
 use nethical_protocol::api::{VerifierKeys, *};
@@ -316,9 +317,12 @@ async fn rotate_key(rotation: &Arc<KeyRotation>, control: &ControlReplica, signi
     }
     nethical_env::pass(&*rotation.env.clock, "seeds.held").await;
     let public = public_of(&made.seed);
-    propose(rotation, control, SigningCommandV1::Turn { generation, public, term }).await?;
+    // Do not wait for a missing seed, because a rotation is also the remedy for a lost one.
+    let previous = signing.keys().last().and_then(|key| seeds.cluster(&key.generation.public));
+    let endorsement = previous.map(|previous| Endorsement::sign(&previous.seed, &public));
+    propose(rotation, control, SigningCommandV1::Turn { generation, public, endorsement, term }).await?;
     sometimes!(generation > 1, "the cluster's signing key was rotated");
-    tracing::info!(generation, "the cluster has a new signing key");
+    tracing::info!(generation, is_endorsed = endorsement.is_some(), "the cluster has a new signing key");
     Ok(())
 }
 

@@ -13,7 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use nethical_audit::signing_keys::{GENERATIONS_MAX, Generation, Generations};
+use nethical_audit::signing_keys::{Endorsement, GENERATIONS_MAX, Generation, Generations};
 use nethical_protocol::error::Problem;
 use nethical_protocol::limits::OVERLAP_S_MAX;
 
@@ -40,6 +40,9 @@ pub enum SigningEventV1 {
         generation: u32,
         /// New public key.
         public: [u8; 32],
+        /// The previous key's signature of the new one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        endorsement: Option<Endorsement>,
         /// Number of leaves in the cluster log at the rotation.
         leaf: u64,
         /// Log time of the rotation.
@@ -101,6 +104,9 @@ pub enum SigningCommandV1 {
         generation: u32,
         /// New public key.
         public: [u8; 32],
+        /// The previous key's signature of the new one, if the leader has that private key.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        endorsement: Option<Endorsement>,
         /// The Raft term in which the key was generated. The command is ignored in any other term,
         /// because a different leader may have generated a different key.
         term: u64,
@@ -195,8 +201,15 @@ impl Signing {
             SigningEventV1::Asked { reason, overlap_ns, at_ns } => {
                 self.asked = Some(PendingRotation { reason: reason.clone(), overlap_ns: *overlap_ns, at_ns: *at_ns });
             }
-            SigningEventV1::Turned { generation, public, leaf, at_ns } => {
-                self.apply_rotation(*generation, *public, *leaf, *at_ns);
+            SigningEventV1::Turned { generation, public, endorsement, leaf, at_ns } => {
+                let generation = Generation {
+                    number: *generation,
+                    public: *public,
+                    since_leaf: *leaf,
+                    until_leaf: None,
+                    endorsement: *endorsement,
+                };
+                self.apply_rotation(generation, *at_ns);
             }
             SigningEventV1::Retired { generation, leaf, at_ns } => {
                 if let Some(key) = self.key_mut(*generation) {
@@ -227,14 +240,14 @@ impl Signing {
         }
     }
 
-    fn apply_rotation(&mut self, number: u32, public: [u8; 32], leaf: u64, at_ns: u64) {
+    fn apply_rotation(&mut self, generation: Generation, at_ns: u64) {
         // A rotation that was requested before the first key existed stays pending, and produces
         // the second key.
         let asked = self.asked.take_if(|_| !self.keys.is_empty());
         let retires_ns = at_ns.saturating_add(asked.as_ref().map_or(0, |asked| asked.overlap_ns));
         self.keys.last_mut().into_iter().for_each(|old| old.retires_ns = Some(retires_ns));
         self.keys.push(ClusterKey {
-            generation: Generation { number, public, since_leaf: leaf, until_leaf: None },
+            generation,
             reason: asked.map(|asked| asked.reason).unwrap_or_default(),
             since_ns: at_ns,
             retires_ns: None,
@@ -307,7 +320,7 @@ pub(super) fn event_of(
     let at_ns = state.now_ns();
     let event = match command {
         SigningCommandV1::Rotate { reason, overlap_s } => rotate(signing, reason, *overlap_s, position, at_ns)?,
-        SigningCommandV1::Turn { generation, public, term } => {
+        SigningCommandV1::Turn { generation, public, endorsement, term } => {
             let is_next = signing.needs_key() && *generation == signing.newest() + 1;
             if !is_next || *term != position.term {
                 return Ok(None);
@@ -315,7 +328,7 @@ pub(super) fn event_of(
             let generation = *generation;
             let public = *public;
             let leaf = position.leaves;
-            Some(SigningEventV1::Turned { generation, public, leaf, at_ns })
+            Some(SigningEventV1::Turned { generation, public, endorsement: *endorsement, leaf, at_ns })
         }
         SigningCommandV1::Retire { generation } => {
             let is_over = |key: &&ClusterKey| {

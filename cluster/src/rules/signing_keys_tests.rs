@@ -18,7 +18,7 @@ fn rotate(overlap_s: u64) -> SigningCommandV1 {
 }
 
 fn rotation(generation: u32, term: u64) -> SigningCommandV1 {
-    SigningCommandV1::Turn { generation, public: [generation as u8; 32], term }
+    SigningCommandV1::Turn { generation, public: [generation as u8; 32], endorsement: None, term }
 }
 
 fn at(term: u64, leaves: u64) -> EventPosition {

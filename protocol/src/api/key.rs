@@ -76,6 +76,10 @@ pub struct ClusterKeyView {
     /// Number of entries in the cluster log (the log of all partitions' checkpoints) when the key
     /// was retired.
     pub until_leaf: Option<u64>,
+    /// The previous generation's signature of this key, in hexadecimal. Absent for the first key, and for
+    /// the first key after a restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub endorsement: Option<String>,
     /// The reason given for the rotation that created this key.
     pub reason: String,
     /// The nodes that the key rotation is waiting for. Set only in the states `distributing` and

@@ -54,7 +54,13 @@ impl KnownKeys {
         let heard_by = |retired: Duration| retired + revocation_bound() + IN_FLIGHT_GRACE;
         let keys = |may: &dyn Fn(&Option<Duration>) -> bool| {
             let publics = self.0.iter().filter(|(_, retired)| may(retired)).map(|(public, _)| *public);
-            let known = publics.map(|public| Generation { number: 0, public, since_leaf: 0, until_leaf: None });
+            let known = publics.map(|public| Generation {
+                number: 0,
+                public,
+                since_leaf: 0,
+                until_leaf: None,
+                endorsement: None,
+            });
             Generations(known.collect()).keys(origin)
         };
         let known = keys(&|_| true);

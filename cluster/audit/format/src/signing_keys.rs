@@ -4,7 +4,13 @@
 //! Checkpoints have no timestamps, so a key's validity period cannot be a range of time. It is
 //! instead a range of leaves in the *cluster log*, the audit log that collects the checkpoints of
 //! all partitions. A key is always activated or retired between two leaves of that log, so the
-//! range is exact. This module handles only public keys.
+//! range is exact.
+//!
+//! At a rotation, the old key signs the new public key. These *endorsements* form a chain, so a verifier
+//! that trusts one generation can trust the later ones. A restore ends the chain, because a backup
+//! contains no private signing key.
+
+use ring::signature::{ED25519, Ed25519KeyPair, UnparsedPublicKey};
 
 use nethical_protocol::api::{ClusterKeyView, VerifierKeys};
 
@@ -12,6 +18,38 @@ use crate::note::{KeyKind, NoteError, VerifierKey};
 
 /// Maximum number of key generations in a cluster.
 pub const GENERATIONS_MAX: usize = 256;
+
+/// Prefix of the message that an endorsement signs. The text of a note cannot contain a zero byte, so a
+/// signature of one cannot serve as the other.
+const ENDORSEMENT_PREFIX: &[u8] = b"nethical signing key successor 1\0";
+
+/// An Ed25519 signature of a generation's public key by the previous generation, as its halves R and S.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Endorsement(pub [u8; 32], pub [u8; 32]);
+
+impl Endorsement {
+    /// Signs the public key `successor` with the private key `seed`.
+    pub fn sign(seed: &[u8; 32], successor: &[u8; 32]) -> Self {
+        let key = Ed25519KeyPair::from_seed_unchecked(seed).expect("a seed of 32 bytes is always accepted");
+        let signature = key.sign(&[ENDORSEMENT_PREFIX, successor.as_slice()].concat());
+        Self::from_bytes(signature.as_ref()).expect("an Ed25519 signature has 64 bytes")
+    }
+
+    /// Returns the 64 bytes of the signature.
+    pub fn bytes(&self) -> Vec<u8> {
+        [self.0, self.1].concat()
+    }
+
+    fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let (r, s) = bytes.split_first_chunk::<32>()?;
+        Some(Self(*r, s.try_into().ok()?))
+    }
+
+    fn is_valid(&self, signer: &[u8; 32], successor: &[u8; 32]) -> bool {
+        let message = [ENDORSEMENT_PREFIX, successor.as_slice()].concat();
+        UnparsedPublicKey::new(&ED25519, signer).verify(&message, &self.bytes()).is_ok()
+    }
+}
 
 /// One generation of the cluster's signing key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -24,6 +62,9 @@ pub struct Generation {
     pub since_leaf: u64,
     /// Size of the cluster log when the key was retired, or `None` while it is active.
     pub until_leaf: Option<u64>,
+    /// The previous generation's signature of `public`. It is `None` if that private key was not available.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub endorsement: Option<Endorsement>,
 }
 
 impl Generation {
@@ -65,6 +106,20 @@ impl Generations {
         in_force.filter_map(|generation| generation.key(origin).ok()).collect()
     }
 
+    /// Returns the log keys in `trusted`, and the generations that they have endorsed directly or
+    /// indirectly. The list of generations itself need not be trusted. Trust never extends to an earlier
+    /// generation, which may have been retired because it was stolen.
+    pub fn endorsed_by(&self, trusted: &[VerifierKey]) -> Vec<VerifierKey> {
+        let mut keys: Vec<VerifierKey> = trusted.iter().filter(|key| key.kind() == KeyKind::Log).cloned().collect();
+        for (previous, next) in self.0.iter().zip(self.0.iter().skip(1)) {
+            let Some(signer) = keys.iter().find(|key| *key.public() == previous.public).cloned() else { continue };
+            if next.endorsement.is_some_and(|endorsement| endorsement.is_valid(signer.public(), &next.public)) {
+                keys.extend(next.key(signer.name()).ok());
+            }
+        }
+        keys
+    }
+
     /// Returns the generation whose verifier key for `origin` has the id `key_id`.
     pub fn of_key(&self, origin: &str, key_id: u32) -> Option<&Generation> {
         self.0.iter().find(|generation| generation.key(origin).is_ok_and(|key| key.id() == key_id))
@@ -100,7 +155,8 @@ pub fn generations_of(keys: &VerifierKeys) -> Generations {
 pub fn generation_of(view: &ClusterKeyView) -> Option<Generation> {
     let public = hex::decode(&view.public).ok()?.try_into().ok()?;
     let ClusterKeyView { generation: number, since_leaf, until_leaf, .. } = *view;
-    Some(Generation { number, public, since_leaf, until_leaf })
+    let endorsement = view.endorsement.as_ref().and_then(|text| Endorsement::from_bytes(&hex::decode(text).ok()?));
+    Some(Generation { number, public, since_leaf, until_leaf, endorsement })
 }
 
 #[cfg(test)]
@@ -112,7 +168,27 @@ mod tests {
 
     fn generation(number: u32, since_leaf: u64, until_leaf: Option<u64>) -> (Generation, u32) {
         let key = Signer::from_seed(ORIGIN, &[number as u8; 32]).expect("a good name").verifier_key();
-        (Generation { number, public: *key.public(), since_leaf, until_leaf }, key.id())
+        (Generation { number, public: *key.public(), since_leaf, until_leaf, endorsement: None }, key.id())
+    }
+
+    #[test]
+    fn trust_follows_valid_endorsements_forwards_only() {
+        let endorsed = |number: u32, by: u8| {
+            let (generation, _) = generation(number, 0, None);
+            Generation { endorsement: Some(Endorsement::sign(&[by; 32], &generation.public)), ..generation }
+        };
+        // The key of generation 4 is not signed by generation 3.
+        let known =
+            Generations(vec![generation(1, 0, None).0, endorsed(2, 1), endorsed(3, 2), endorsed(4, 9), endorsed(5, 4)]);
+        let trusted = |number: u32| -> Vec<u32> {
+            let given = generation(number, 0, None).0.key(ORIGIN).expect("a good name");
+            let keys = known.endorsed_by(&[given]);
+            keys.iter().filter_map(|key| known.of_key(ORIGIN, key.id())).map(|found| found.number).collect()
+        };
+        assert_eq!(trusted(1), [1, 2, 3]);
+        assert_eq!(trusted(3), [3]);
+        assert_eq!(trusted(4), [4, 5]);
+        assert!(trusted(7).is_empty());
     }
 
     #[test]

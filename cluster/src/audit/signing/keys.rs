@@ -13,7 +13,7 @@ pub(crate) fn cluster_keys(signing: &Signing, newest: &Generation, awaiting_node
     let mut views: Vec<_> =
         signing.keys().iter().map(|key| cluster_key(key, signing.newest(), awaiting_nodes)).collect();
     if let Some(asked) = signing.asked() {
-        let next = Generation { number: signing.newest() + 1, ..*newest };
+        let next = Generation { number: signing.newest() + 1, endorsement: None, ..*newest };
         let distributing = bare(next, "distributing");
         let reason = asked.reason.clone();
         let awaiting_nodes = awaiting_nodes.to_vec();
@@ -39,7 +39,7 @@ fn cluster_key(key: &ClusterKey, newest: u32, awaiting_nodes: &[u64]) -> Cluster
 }
 
 fn bare(generation: Generation, state: &str) -> ClusterKeyView {
-    let Generation { number, public, since_leaf, until_leaf } = generation;
+    let Generation { number, public, since_leaf, until_leaf, endorsement } = generation;
     ClusterKeyView {
         generation: number,
         state: state.to_owned(),
@@ -48,6 +48,7 @@ fn bare(generation: Generation, state: &str) -> ClusterKeyView {
         until_ns: None,
         since_leaf,
         until_leaf,
+        endorsement: endorsement.map(|endorsement| hex::encode(endorsement.bytes())),
         reason: String::new(),
         awaiting_nodes: Vec::new(),
     }

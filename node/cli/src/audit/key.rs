@@ -242,6 +242,7 @@ mod tests {
             until_ns: None,
             since_leaf: 0,
             until_leaf: None,
+            endorsement: None,
             reason: String::new(),
             awaiting_nodes: vec![3],
         };

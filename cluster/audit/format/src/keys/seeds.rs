@@ -13,13 +13,14 @@
 //! u16  count of generations      {number u32, public 32, since leaf u64, until leaf u64} each;
 //!                                until leaf is all ones while the generation is active
 //! u32  lowest generation of the cluster's key that the node still accepts
+//!      up to the end             {number u32, signature 64} for each endorsed generation
 //! ```
 
 use super::{KEY_BYTES, Keyring};
 use crate::field::{Field, layout, put};
 use crate::keys::key_slot::Kind;
 use crate::reader::Reader;
-use crate::signing_keys::{GENERATIONS_MAX, Generation, Generations};
+use crate::signing_keys::{Endorsement, GENERATIONS_MAX, Generation, Generations};
 
 /// Magic bytes and version of the file's slots.
 pub const KIND: Kind = Kind { magic: *b"NTHLSEED", version: 1 };
@@ -94,10 +95,15 @@ impl Seeds {
         assert!(published.len() <= GENERATIONS_MAX, "the control group bounds generations");
         let mut out = Vec::new();
         put!(&mut out, cluster, own, published.len() as u16);
-        for Generation { number, public, since_leaf, until_leaf } in published {
+        for Generation { number, public, since_leaf, until_leaf, .. } in published {
             put!(&mut out, number, public, since_leaf, until_leaf.unwrap_or(IN_FORCE));
         }
         least.write_to(&mut out);
+        for Generation { number, endorsement, .. } in published {
+            if let Some(Endorsement(r, s)) = endorsement {
+                put!(&mut out, number, r, s);
+            }
+        }
         out
     }
 
@@ -113,11 +119,16 @@ impl Seeds {
             let public = reader.array()?;
             let since_leaf = reader.u64()?;
             let until_leaf = Some(reader.u64()?).filter(|until| *until != IN_FORCE);
-            Some(Generation { number, public, since_leaf, until_leaf })
+            Some(Generation { number, public, since_leaf, until_leaf, endorsement: None })
         });
-        let published = Generations(published.collect::<Option<Vec<_>>>()?);
+        let mut published: Vec<Generation> = published.collect::<Option<_>>()?;
         let least = reader.u32()?;
-        reader.is_empty().then_some(Self { cluster, own, published, least })
+        while !reader.is_empty() {
+            let number = reader.u32()?;
+            let endorsed = published.iter_mut().find(|generation| generation.number == number)?;
+            endorsed.endorsement = Some(Endorsement(reader.array()?, reader.array()?));
+        }
+        Some(Self { cluster, own, published: Generations(published), least })
     }
 }
 
@@ -141,7 +152,13 @@ mod tests {
     use crate::keys::key_slot;
 
     fn seeds() -> Seeds {
-        let generation = |number: u32, until_leaf| Generation { number, public: [9; 32], since_leaf: 4, until_leaf };
+        let generation = |number: u32, until_leaf| Generation {
+            number,
+            public: [9; 32],
+            since_leaf: 4,
+            until_leaf,
+            endorsement: None,
+        };
         Seeds {
             cluster: vec![ClusterSeed { generation: 2, term: 7, seed: [3; 32] }],
             own: vec![CosignerSeed { generation: 2, seed: [4; 32] }, CosignerSeed { generation: 3, seed: [5; 32] }],
@@ -152,7 +169,9 @@ mod tests {
 
     #[test]
     fn contents_round_trip_and_are_rejected_if_truncated() {
-        for seeds in [seeds(), Seeds::default()] {
+        let mut endorsed = seeds();
+        endorsed.published.0[1].endorsement = Some(Endorsement([6; 32], [7; 32]));
+        for seeds in [seeds(), endorsed, Seeds::default()] {
             assert_eq!(Seeds::decode(&seeds.encode()), Some(seeds));
         }
         let bytes = seeds().encode();

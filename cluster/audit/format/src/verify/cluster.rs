@@ -198,7 +198,9 @@ mod tests {
     fn a_leaf_signed_by_a_key_after_its_retirement_is_rejected() {
         use crate::signing_keys::Generation;
         let public = *signer().verifier_key().public();
-        let until = |until_leaf| Generations(vec![Generation { number: 1, public, since_leaf: 0, until_leaf }]);
+        let until = |until_leaf| {
+            Generations(vec![Generation { number: 1, public, since_leaf: 0, until_leaf, endorsement: None }])
+        };
         let mut claims = Claims::default();
         claims.add("demo", leaf(&hashes(2)).as_bytes(), &[], &until(Some(1))).expect("before its end");
         let refused = claims.add("demo", leaf(&hashes(5)).as_bytes(), &[], &until(Some(1))).expect_err("retired");

@@ -39,7 +39,8 @@ fn cluster(segments: &[Vec<u8>]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().expect("temporary directory");
     let keyring = Keyring { cluster: "demo".into(), first_key: [5; 32], ..Keyring::default() };
     let public = *Signer::from_seed("any", &[9; 32]).expect("a good name").verifier_key().public();
-    let published = Generations(vec![Generation { number: 1, public, since_leaf: 0, until_leaf: None }]);
+    let published =
+        Generations(vec![Generation { number: 1, public, since_leaf: 0, until_leaf: None, endorsement: None }]);
     let contents = seeds::Seeds { published, ..seeds::Seeds::default() }.encode();
     let slot = key_slot::seal(seeds::KIND, 1, &seeds::at_rest(&keyring), [2; 12], &contents);
     for (index, bytes) in segments.iter().enumerate() {
