@@ -5,20 +5,23 @@
 //! log's size and root hash. The *cluster log* is an additional log that contains the checkpoints
 //! of all partitions.
 //!
-//! Verification relies only on public keys and hashes. It does not trust the node that serves the
-//! data.
+//! Verification relies only on public keys and hashes. Unless the user supplies the keys, they come from
+//! the same source as the data, so the result shows only that the data is consistent.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
+use itertools::Itertools;
 use serde::Serialize;
 
 use nethical_audit::checkpoint::Checkpoint;
-use nethical_audit::note::VerifierKey;
+use nethical_audit::note::{KeyKind, VerifierKey};
 use nethical_audit::signing_keys::{Generations, generations_of};
 use nethical_audit::tree::Frontier;
 use nethical_audit::verify::BadEntry;
+use nethical_audit::verify::cluster::Claims;
 use nethical_protocol::api::{LostRecords, VerifierKeys};
 use nethical_protocol::ids::LogId;
 
@@ -43,6 +46,9 @@ pub mod tail;
 pub mod verify;
 pub mod witness;
 
+/// Time within which a running node signs the records that it has written.
+const SIGNING_DELAY: Duration = Duration::from_secs(7);
+
 /// Query, verify and export the audit trail.
 #[derive(Debug, Subcommand)]
 pub enum AuditCommand {
@@ -50,11 +56,13 @@ pub enum AuditCommand {
     #[command(
         after_help = "Recomputes the root hash of every audit log and compares it with the log's checkpoints, which \
         are signed statements of the log's size and root hash. Exits with 0 only if all logs pass. Otherwise, reports \
-        the first record that fails verification. Exits with 10 if the node reports permanently lost records and \
-        all other records pass.\n\n\
+        the first record that fails verification. Exits with 10 if some records are lost, unreadable or not \
+        signed by --key, and all other records pass.\n\n\
+        Without --key, the keys come from the cluster or directory that is being checked. The result is then \
+        \"consistent, but not authenticated\", because a completely replaced audit trail would pass too.\n\n\
         Examples:\n  \
         nethical audit verify --data nethical-data            (offline, on the files of stopped or running nodes)\n  \
-        nethical audit verify --endpoint http://127.0.0.1:8002  (over HTTP)\n  \
+        nethical audit verify --key cluster.vkey                (over HTTP)\n  \
         nethical audit verify --proof decision.tlog-proof --key cluster.vkey"
     )]
     Verify(VerifyArgs),
@@ -151,11 +159,11 @@ pub struct VerifyArgs {
     #[arg(long = "partition", value_delimiter = ',', value_name = "PARTITION", conflicts_with = "data")]
     group: Vec<u32>,
     /// Verify only this proof file, written by `audit prove --out`. No running cluster is needed.
-    #[arg(long, value_name = "FILE", requires = "key", conflicts_with_all = ["data", "endpoint", "group"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["data", "endpoint", "group"])]
     proof: Option<PathBuf>,
-    /// Public key of the audit log, used to check the signature in the --proof file. Give a key
-    /// printed by `nethical audit key vkey`, or a file of such keys.
-    #[arg(long, value_name = "KEY|FILE", requires = "proof")]
+    /// Accept only signatures by this public key, or by its successors after key rotations. Give a key
+    /// that you saved earlier from `nethical audit key vkey`, or a file of such keys.
+    #[arg(long, value_name = "KEY|FILE")]
     key: Option<String>,
     /// Administrator's bearer token.
     #[arg(long, env = "NETHICAL_TOKEN", hide_env_values = true, value_name = "TOKEN")]
@@ -167,6 +175,8 @@ pub struct VerifyArgs {
 pub struct VerifyReport {
     /// Whether all logs passed verification.
     pub ok: bool,
+    /// Whether a key that the user trusts has signed all `entries`.
+    pub authenticated: bool,
     /// Total number of records (Merkle leaves) in all logs. A log with several replicas is counted
     /// once.
     pub entries: u64,
@@ -183,7 +193,7 @@ pub struct VerifyReport {
     /// Number of partition checkpoints that were found in the cluster log and match the root hash
     /// recomputed from the partition's log.
     pub checkpoints_matched: u64,
-    /// Number of checkpoints in the cluster log that could not be checked offline, because the only
+    /// Number of checkpoints in the cluster log that could not be checked, because the only
     /// available copy of the partition log is shorter than the checkpoint.
     pub checkpoints_unchecked: u64,
     /// Number of checkpoints in the cluster log that cover entries which were lost when the cluster
@@ -193,6 +203,13 @@ pub struct VerifyReport {
     /// affect `ok`, but the command exits with 10.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lost_records: Vec<LostRecords>,
+    /// Partitions that could not be read completely. They do not affect `ok`, but the command exits
+    /// with 10.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing_partitions: Vec<u32>,
+    /// Partitions that occur in the cluster log, but that the cluster or directory does not have.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub absent_partitions: Vec<u32>,
     /// The verification result of each log.
     pub logs: Vec<LogReport>,
     /// The first entry that failed verification, if any.
@@ -210,6 +227,8 @@ pub struct LogReport {
     pub era: u32,
     /// Number of leaves in the log.
     pub entries: u64,
+    /// Number of leading leaves that a key that the user trusts has signed.
+    pub authenticated_entries: u64,
     /// The recomputed Merkle root hash, in hex.
     pub root: String,
     /// Numbers of records whose content was erased or has expired. If several copies of the log
@@ -233,8 +252,9 @@ pub struct BodyCounts {
 }
 
 impl VerifyReport {
-    /// Adds the result of one log. `tree` contains the leaves that passed verification.
-    fn add(&mut self, log: LogId, tree: &Frontier, bodies: BodyCounts, ok: bool) {
+    /// Adds the result of one log. `tree` contains the leaves that passed verification, and a trusted key
+    /// has signed the first `authenticated_entries` of them.
+    fn add(&mut self, log: LogId, tree: &Frontier, authenticated_entries: u64, bodies: BodyCounts, ok: bool) {
         let entries = tree.size();
         let root = hex::encode(tree.root());
         self.entries += entries;
@@ -243,18 +263,40 @@ impl VerifyReport {
         self.bodies.expired += bodies.expired;
         self.groups += 1;
         self.ok &= ok;
-        self.logs.push(LogReport { group: log.group.0, era: log.era, entries, root, bodies, ok });
+        self.logs.push(LogReport {
+            group: log.group.0,
+            era: log.era,
+            entries,
+            authenticated_entries,
+            root,
+            bodies,
+            ok,
+        });
     }
 
     /// Adds the result of a log that was fetched from a node and verified against one checkpoint.
     /// `tree` contains the leaves that passed verification. If verification failed, `fault` is the
     /// reason, and the report names the next leaf as the bad entry.
     fn add_fetched(&mut self, log: LogId, tree: &Frontier, bodies: BodyCounts, fault: Option<String>) {
-        self.add(log, tree, bodies, fault.is_none());
+        self.add(log, tree, 0, bodies, fault.is_none());
         match fault {
             Some(reason) => self.blame_leaf(log, tree.size(), reason),
             None => self.checkpoints += 1,
         }
+    }
+
+    /// Returns the number of entries that no trusted key has signed.
+    fn unauthenticated(&self) -> u64 {
+        self.logs.iter().map(|log| log.entries.saturating_sub(log.authenticated_entries)).sum()
+    }
+
+    /// Records the partitions that have `claims` in the cluster log, but were neither read nor missing.
+    fn note_absent(&mut self, claims: &Claims) {
+        let groups = claims.logs().map(|log| log.group.0).dedup();
+        let is_listed =
+            |group: &u32| self.missing_partitions.contains(group) || self.logs.iter().any(|log| log.group == *group);
+        let absent: Vec<u32> = groups.filter(|group| !is_listed(group)).collect();
+        self.absent_partitions.extend(absent);
     }
 
     /// Records a verification failure that cannot be attributed to a single segment file.
@@ -292,31 +334,60 @@ pub async fn run(command: AuditCommand, format: Format) -> anyhow::Result<()> {
 }
 
 async fn verify(args: VerifyArgs, format: Format) -> anyhow::Result<()> {
-    if let (Some(file), Some(key)) = (&args.proof, &args.key) {
-        return prove::verify_saved(file, &trusted_keys(key)?, format);
+    let trusted = args.key.as_deref().map(trusted_keys).transpose()?.unwrap_or_default();
+    if let Some(file) = &args.proof {
+        return prove::verify_saved(file, &trusted, format);
     }
-    let report = match &args.data {
-        Some(dir) => files::verify(dir)?,
+    let mut report = match &args.data {
+        Some(dir) => verify_files(dir, &trusted).await?,
         None => {
             let endpoint = EndpointArgs::given(args.endpoint, args.token);
-            verify::verify(&endpoint.connect()?, &args.group).await?
+            verify::verify(&endpoint.connect()?, &args.group, &trusted).await?
         }
     };
+    report.authenticated = report.ok && report.entries > 0 && report.unauthenticated() == 0;
     format.print(&report, || print(&report))?;
     output::warn_of_lost(&report.lost_records);
-    match &report.first_bad {
-        None if report.ok && report.lost_records.is_empty() => Ok(()),
-        None if report.ok => Err(stop(
-            Exit::Unhealthy,
-            "the verification is incomplete: the node reports lost records, and their ranges are not signed. \
-             Compare them with the output of the restore",
-        )),
-        None => bail!("the audit trail does not verify"),
-        Some(BadEntry { group, leaf_index, segment, reason, .. }) => {
-            let place = if segment.is_empty() { String::new() } else { format!(" ({segment})") };
-            bail!("the audit trail does not verify: partition {group}, record {leaf_index}{place}: {reason}")
-        }
+
+    if let Some(BadEntry { group, leaf_index, segment, reason, .. }) = &report.first_bad {
+        let place = if segment.is_empty() { String::new() } else { format!(" ({segment})") };
+        bail!("the audit trail does not verify: partition {group}, record {leaf_index}{place}: {reason}")
     }
+    ensure!(report.ok, "the audit trail does not verify");
+    let gap = if !report.missing_partitions.is_empty() {
+        format!("partitions {:?} could not be read completely; run `nethical status`", report.missing_partitions)
+    } else if !trusted.is_empty() && !report.authenticated {
+        "not all records are signed by --key or its successors. A node that crashes leaves its newest records \
+         unsigned until it runs again"
+            .to_owned()
+    } else if !report.lost_records.is_empty() {
+        "the node reports lost records, and their ranges are not signed. Compare them with the output of the restore"
+            .to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(stop(Exit::Unhealthy, format!("the verification is incomplete: {gap}")))
+}
+
+/// Verifies the logs below `dir`. If their newest records are not signed by a `trusted` key, it gives a
+/// running node the time to sign them, and reads the logs again.
+async fn verify_files(dir: &Path, trusted: &[VerifierKey]) -> anyhow::Result<VerifyReport> {
+    let mut report = files::verify(dir, trusted)?;
+    if trusted.is_empty() || !report.ok || report.unauthenticated() == 0 {
+        return Ok(report);
+    }
+
+    tokio::time::sleep(SIGNING_DELAY).await;
+    let later = files::verify(dir, trusted)?;
+    if !later.ok {
+        return Ok(later);
+    }
+    // The logs may have grown again, so report only the records that existed at first.
+    for log in &mut report.logs {
+        let signed = later.logs.iter().find(|other| other.group == log.group).map(|other| other.authenticated_entries);
+        log.authenticated_entries = signed.unwrap_or(0).min(log.entries);
+    }
+    Ok(report)
 }
 
 fn print(report: &VerifyReport) -> anyhow::Result<()> {
@@ -341,7 +412,7 @@ fn print(report: &VerifyReport) -> anyhow::Result<()> {
         let unchecked = unless_zero(
             unchecked,
             format!(
-                "; {unchecked} more could not be checked because they are newer than the only local copy of their \
+                "; {unchecked} more could not be checked because they are newer than the only available copy of their \
              log"
             ),
         );
@@ -353,14 +424,32 @@ fn print(report: &VerifyReport) -> anyhow::Result<()> {
             report.checkpoints_lost
         ))?;
     }
-    let verdict = if report.ok { "all verify" } else { "NOT ALL VERIFY" };
+    if !report.absent_partitions.is_empty() {
+        let absent = &report.absent_partitions;
+        output::print_line(&format!("partitions {absent:?} are in the cluster log, but were not found here"))?;
+    }
+
+    let missing = &report.missing_partitions;
+    let verdict = match (report.ok, report.authenticated && missing.is_empty()) {
+        (false, _) => "NOT ALL VERIFY",
+        (true, true) => "all verify",
+        (true, false) => "consistent",
+    };
+    let trust = match report.unauthenticated() {
+        _ if !report.ok || report.authenticated => String::new(),
+        count if count == entries => ", but not authenticated".to_owned(),
+        count => format!(", but {count} are not authenticated"),
+    };
+    let missing = unless_zero(missing.len() as u64, format!("; partitions {missing:?} are incomplete"));
     let lost: u64 = report.lost_records.iter().map(|lost| lost.last - lost.first + 1).sum();
     let lost = unless_zero(if report.ok { lost } else { 0 }, format!(" except {lost} that are permanently lost"));
     let replicas = unless_zero(replicas, format!(" ({replicas} replicas)"));
     let dropped = unless_zero(dropped, format!(" ({dropped} of them dropped from storage)"));
     let erased = unless_zero(erased, format!(", {erased} bodies are erased{dropped}"));
     let expired = unless_zero(expired, format!(", {expired} have expired"));
-    output::print_line(&format!("{entries} entries in {groups} logs{replicas}: {verdict}{lost}{erased}{expired}"))
+    output::print_line(&format!(
+        "{entries} entries in {groups} logs{replicas}: {verdict}{lost}{trust}{erased}{expired}{missing}"
+    ))
 }
 
 /// Parses the verifier keys returned by a node.
@@ -376,7 +465,14 @@ pub fn trusted_keys(given: &str) -> anyhow::Result<Vec<VerifierKey>> {
     let is_key = given.contains('+') && !Path::new(given).exists();
     let text = if is_key { given.to_owned() } else { crate::files::read_within(Path::new(given), BYTES_MAX)? };
     let keys = text.split_whitespace().map(VerifierKey::parse).collect::<Result<Vec<_>, _>>();
-    keys.context("invalid --key; use the output of `nethical audit key vkey`")
+    let keys = keys.context("invalid --key; use the output of `nethical audit key vkey`")?;
+    if !keys.iter().any(|key| key.kind() == KeyKind::Log) {
+        return Err(stop(
+            Exit::Usage,
+            "--key contains no key of an audit log; use the output of `nethical audit key vkey`",
+        ));
+    }
+    Ok(keys)
 }
 
 /// The public keys used to verify checkpoints.
@@ -414,6 +510,13 @@ impl LogKeys {
         let all = origins.flat_map(|origin| generations.keys(&origin)).collect();
         let in_force = names.flat_map(|name| generations.active_keys(name)).collect();
         Ok(Self { all, in_force, generations })
+    }
+
+    /// Keeps only the active keys that are in `trusted`, or that those keys have endorsed. A current
+    /// checkpoint covers the whole log, so earlier generations need not be trusted.
+    fn restrict_to(&mut self, trusted: &[VerifierKey]) {
+        let endorsed = self.generations.endorsed_by(trusted);
+        self.in_force.retain(|key| endorsed.iter().any(|other| other.public() == key.public()));
     }
 
     /// Parses a checkpoint of any log and verifies that a currently active key signed it.

@@ -64,7 +64,7 @@ impl Evidence {
 /// Verifies the audit logs in the data directories of the stopped nodes.
 pub fn verify_files(dir: &Path, story: &mut Story) -> anyhow::Result<()> {
     story.narrate("The auditor verifies every audit log from the files on the nodes' disks.")?;
-    let report = files::verify(dir)?;
+    let report = files::verify(dir, &[])?;
     if let Some(bad) = &report.first_bad {
         let place = format!("partition {}, leaf {}: {} ({})", bad.group, bad.leaf_index, bad.reason, bad.segment);
         return story.check(false, &place);

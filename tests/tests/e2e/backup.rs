@@ -516,7 +516,7 @@ fn slow_a_cluster_that_was_restored_without_a_segment_works_and_reports_the_loss
 
     let (code, verified) = zoo.run("nethical audit verify");
     assert_eq!(code, 10, "{verified}");
-    assert!(verified.contains("all verify except") && verified.contains(LOST), "{verified}");
+    assert!(verified.contains("consistent except") && verified.contains(LOST), "{verified}");
 
     zoo.ok("nethical tenant put newcomer");
     for tenant in ["bank", "newcomer"] {

@@ -66,4 +66,5 @@ mod text;
 mod traces;
 mod upgrade;
 mod usage;
+mod verify;
 mod witness;

@@ -15,8 +15,11 @@ use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit::note::{NOTE_BYTES_MAX, Note, VerifierKey};
 use nethical_audit::proof::Proof;
 use nethical_audit::report::renamed;
-use nethical_audit::tree::leaf_hash;
-use nethical_protocol::api::{ClusterProofView, GetReceipt, GetVerifierKeys, ReceiptView, VerifierKeys};
+use nethical_audit::signing_keys::{GENERATIONS_MAX, Generations, generation_of};
+use nethical_audit::tree::{leaf_hash, verify_inclusion};
+use nethical_protocol::api::{
+    ClusterKeyView, ClusterProofView, GetReceipt, GetVerifierKeys, ReceiptView, VerifierKeys,
+};
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{DecisionId, GroupId, LogId};
 
@@ -26,6 +29,10 @@ use crate::output::{self, Format};
 
 /// Nanoseconds per second.
 const NANOS: u64 = 1_000_000_000;
+/// Suffix of the file next to a saved proof that lists the generations of the signing key.
+const KEYS_SUFFIX: &str = ".keys";
+/// Maximum size of that file, in bytes.
+const KEYS_BYTES_MAX: usize = GENERATIONS_MAX * 4_096;
 
 #[derive(Debug, Args)]
 pub struct ProveArgs {
@@ -37,7 +44,8 @@ pub struct ProveArgs {
     /// offline. The file is in C2SP tlog-proof format, and includes the permanent part of the
     /// decision's audit record. The proof leads to a signed root hash, called a checkpoint. The
     /// cluster log collects the checkpoints of all partitions. If it already contains this
-    /// checkpoint, the command also saves the checkpoint's inclusion proof to FILE.cluster.
+    /// checkpoint, the command also saves the checkpoint's inclusion proof to FILE.cluster. After a key
+    /// rotation, it saves FILE.keys, which lets `audit verify` check the proof with an earlier key.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     #[command(flatten)]
@@ -61,6 +69,9 @@ pub async fn run(args: ProveArgs, format: Format) -> anyhow::Result<()> {
         save(path, &with_leaf(&view.receipt, STANDARD.decode(&view.leaf)?)?)?;
         if let Some(cluster) = &view.cluster {
             save(&with_suffix(path, ".cluster"), &with_leaf(&cluster.proof, cluster.leaf.clone().into_bytes())?)?;
+        }
+        if keys.signing.iter().any(|key| key.endorsement.is_some()) {
+            save(&with_suffix(path, KEYS_SUFFIX), &serde_json::to_string(&keys.signing)?)?;
         }
     }
     if format == Format::Json {
@@ -259,21 +270,39 @@ fn with_leaf(proof: &str, leaf: Vec<u8>) -> anyhow::Result<String> {
     Ok(Proof { extra: Some(leaf), ..Proof::parse(proof)? }.encode())
 }
 
-/// Verifies a proof with an embedded leaf. Returns the leaf's index, the leaf and the checkpoint.
+/// Verifies a proof with an embedded leaf. Returns the leaf's index, the leaf and the checkpoint. Without
+/// `keys`, the checkpoint's signature is not checked.
 fn check_saved(text: &str, keys: &[VerifierKey]) -> anyhow::Result<(u64, Vec<u8>, Checkpoint)> {
     let proof = Proof::parse(text)?;
     let leaf = proof.extra.clone().context(
         "the proof file does not contain the audit record that it proves; recreate \
         it with `nethical audit prove --out`",
     )?;
-    let origin = Checkpoint::parse_unverified(&proof.checkpoint)?.origin;
-    let checkpoint = proof.verify(&leaf, &origin, &renamed(keys, &origin))?;
+    let claimed = Checkpoint::parse_unverified(&proof.checkpoint)?;
+    if keys.is_empty() {
+        let is_included = verify_inclusion(&leaf_hash(&leaf), proof.index, claimed.size, &proof.hashes, &claimed.root);
+        ensure!(is_included, "its hashes do not lead to the root hash of its checkpoint");
+        return Ok((proof.index, leaf, claimed));
+    }
+    let checkpoint = proof.verify(&leaf, &claimed.origin, &renamed(keys, &claimed.origin))?;
     Ok((proof.index, leaf, checkpoint))
 }
 
-/// Runs `audit verify --proof`.
-pub fn verify_saved(file: &Path, keys: &[VerifierKey], format: Format) -> anyhow::Result<()> {
-    let checked = check_saved(&read_within(file, 2 * NOTE_BYTES_MAX)?, keys);
+/// Reads the generations of the signing key that were saved next to the proof in `file`, if there are any.
+fn saved_generations(file: &Path) -> anyhow::Result<Generations> {
+    let path = with_suffix(file, KEYS_SUFFIX);
+    if !path.exists() {
+        return Ok(Generations::default());
+    }
+    let views: Vec<ClusterKeyView> = serde_json::from_str(&read_within(&path, KEYS_BYTES_MAX)?)
+        .with_context(|| format!("reading {}", path.display()))?;
+    Ok(Generations(views.iter().filter_map(generation_of).collect()))
+}
+
+/// Runs `audit verify --proof`. `trusted` is empty if the user gave no key.
+pub fn verify_saved(file: &Path, trusted: &[VerifierKey], format: Format) -> anyhow::Result<()> {
+    let keys = saved_generations(file)?.endorsed_by(trusted);
+    let checked = check_saved(&read_within(file, 2 * NOTE_BYTES_MAX)?, &keys);
     let (index, leaf, Checkpoint { origin, size, .. }) =
         checked.with_context(|| format!("the proof in {} does not verify", file.display()))?;
     let hash = hex::encode(leaf_hash(&leaf));
@@ -287,10 +316,14 @@ pub fn verify_saved(file: &Path, keys: &[VerifierKey], format: Format) -> anyhow
         let verdict = verdict.map(|verdict| format!(" ({})", verdict.as_str())).unwrap_or_default();
         format!("{}{verdict} of {}", leaf.event.as_str(), time(leaf.now_ns))
     });
-    let shown = serde_json::json!({ "origin": origin, "leaf_index": index, "tree_size": size, "leaf_hash": hash });
+    let authenticated = !keys.is_empty();
+    let verdict = if authenticated { "valid" } else { "consistent, but not authenticated" };
+    let shown = serde_json::json!({ "authenticated": authenticated, "origin": origin, "leaf_index": index, "tree_size": size, "leaf_hash": hash });
     format.line(
         &shown,
-        &format!("the proof is valid: the {what} is record {index} of {size} in audit log {origin}\nleaf hash {hash}"),
+        &format!(
+            "the proof is {verdict}: the {what} is record {index} of {size} in audit log {origin}\nleaf hash {hash}"
+        ),
     )
 }
 
@@ -361,6 +394,7 @@ mod tests {
         assert!(check_saved(&saved(5), &keys).is_err(), "another leaf");
         let other = Signer::from_seed("demo/p/3/1", &[9; 32]).expect("a good name").verifier_key();
         assert!(check_saved(&saved(4), &[other]).is_err(), "another key");
+        assert!(check_saved(&saved(4), &[]).is_ok() && check_saved(&saved(5), &[]).is_err(), "no key");
     }
 
     #[test]

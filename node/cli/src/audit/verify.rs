@@ -1,8 +1,8 @@
 //! Verifies the audit trail of a running cluster through any node.
 //!
 //! The Merkle root of every log is recomputed from its leaves and compared with the signed
-//! checkpoint. Verification relies on the logs' public keys, and does not trust the data that the
-//! node returns.
+//! checkpoint. That checkpoint covers every acknowledged record. Without a leader, a partition is
+//! verified as far as one of its replicas has it, and is reported as missing.
 //!
 //! A restore can leave a gap of lost records. The roots of the gap's tiles (blocks of 256 leaves)
 //! survive and take the place of its leaves, so the other records are still checked against the
@@ -23,11 +23,13 @@ use nethical_audit::verify::cluster::Claim;
 use nethical_audit::verify::eras::Eras;
 use nethical_audit::verify::erased::Erased;
 use nethical_protocol::api::{GetRawLeaves, GetStatus, GetVerifierKeys, LostRecords, RawLeavesQuery};
+use nethical_protocol::error::Code;
 use nethical_protocol::ids::{GroupId, LogId};
 
 use super::{BodyCounts, LogKeys, VerifyReport, cluster_log};
 use crate::connect::http::Admin;
-use crate::output::{Exit, exit_code};
+use crate::connect::outages::Retries;
+use crate::output::{Exit, ExitError, exit_code, remark};
 
 pub mod files;
 
@@ -35,10 +37,14 @@ pub mod files;
 /// record's body.
 const PAGE_LEAVES: u64 = 1_000;
 
-/// Verifies the logs of the partitions in `only`, or of all partitions if `only` is empty.
-pub async fn verify(admin: &Admin, only: &[u32]) -> anyhow::Result<VerifyReport> {
+/// Verifies the logs of the partitions in `only`, or of all partitions if `only` is empty. If there are
+/// `trusted` keys, every log must be signed by one of them or by a successor.
+pub async fn verify(admin: &Admin, only: &[u32], trusted: &[VerifierKey]) -> anyhow::Result<VerifyReport> {
     let keys = admin.call(GetVerifierKeys {}).await?;
-    let log_keys = LogKeys::of(&keys)?;
+    let mut log_keys = LogKeys::of(&keys)?;
+    if !trusted.is_empty() {
+        log_keys.restrict_to(trusted);
+    }
     let groups = if only.is_empty() { logs(&super::keys_of(&keys.vkeys)?, admin).await? } else { only.to_vec() };
     let bar = crate::output::bar(groups.len() as u64, "verifying logs");
     let mut report = VerifyReport { ok: true, ..VerifyReport::default() };
@@ -51,21 +57,64 @@ pub async fn verify(admin: &Admin, only: &[u32]) -> anyhow::Result<VerifyReport>
             crate::output::remark(&format!("partition {group} is not verified, because it was lost or deleted"));
         }
     }
+    let mut retries = Retries::default();
     for group in groups {
         let mut log = Log::new(group);
         for era in claims.logs().filter(|id| id.group.0 == group) {
             log.claims.extend(claims.of(era).iter().map(|claim| (era.era, *claim)));
         }
-        let fault = verify_log(admin, &mut log, &log_keys).await?;
+        let verified = verify_log(admin, &mut log, &log_keys, &mut retries).await;
+        bar.inc(1);
+        if verified.is_err() || log.may_lag {
+            report.missing_partitions.push(group);
+        }
+        let fault = match verified {
+            Err(error) if is_temporary(&error) => {
+                remark(&format!("warning: partition {group} was not verified: {error:#}"));
+                continue;
+            }
+            verified => verified?,
+        };
+        if log.may_lag {
+            report.checkpoints_unchecked += log.claims.len() as u64;
+        }
         report.checkpoints_matched += log.covered;
         report.checkpoints_lost += log.lost;
         report.lost_records.append(&mut log.gaps);
         let id = LogId { group: GroupId(group), era: log.eras.current() };
         report.add_fetched(id, &log.tree, BodyCounts { erased: log.erased.count(), ..log.bodies }, fault);
-        bar.inc(1);
     }
     bar.finish_and_clear();
+
+    if only.is_empty() {
+        report.note_absent(&claims);
+    }
+    for log in report.logs.iter_mut().filter(|log| log.ok && !trusted.is_empty()) {
+        log.authenticated_entries = log.entries;
+    }
     Ok(report)
+}
+
+/// Returns `true` if a node could not serve a request for a reason other than damaged data.
+fn is_temporary(error: &anyhow::Error) -> bool {
+    let stop = error.chain().find_map(|cause| cause.downcast_ref::<ExitError>());
+    stop.is_some_and(|stop| stop.exit == Exit::Unhealthy && stop.code.as_deref() != Some(Code::Internal.as_str()))
+}
+
+/// Fetches a checkpoint that covers all acknowledged records of a log. If the retries end without one, it
+/// returns the published checkpoint of any replica, and marks the log as possibly lagging.
+async fn fetch_checkpoint(admin: &Admin, log: &mut Log, retries: &mut Retries) -> anyhow::Result<String> {
+    let name = log.group.to_string();
+    loop {
+        let fetched = admin.request(reqwest::Method::GET, &["v1", "audit", "checkpoint", &name], &[]).text().await;
+        if !fetched.as_ref().is_err_and(is_temporary) {
+            return fetched;
+        }
+        if !retries.pause().await {
+            log.may_lag = true;
+            return admin.request(reqwest::Method::GET, &["log", &name, "checkpoint"], &[]).text().await;
+        }
+    }
 }
 
 /// Lists the partitions that have an audit log. The partitions are taken from the names of the
@@ -92,9 +141,14 @@ fn log_of(origin: &str) -> Option<(u32, u32)> {
 
 /// Fetches and verifies one log. Stops at the first entry that fails verification and returns the
 /// reason.
-async fn verify_log(admin: &Admin, log: &mut Log, keys: &LogKeys) -> anyhow::Result<Option<String>> {
+async fn verify_log(
+    admin: &Admin,
+    log: &mut Log,
+    keys: &LogKeys,
+    retries: &mut Retries,
+) -> anyhow::Result<Option<String>> {
     let name = log.group.to_string();
-    let note = admin.request(reqwest::Method::GET, &["v1", "audit", "checkpoint", &name], &[]).text().await?;
+    let note = fetch_checkpoint(admin, log, retries).await?;
     let checkpoint = match keys.open(&note) {
         Ok(checkpoint) => checkpoint,
         Err(error) => {
@@ -120,6 +174,7 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &LogKeys) -> anyhow::Res
             // The page may contain an entry that no replica can read. Halve the page size to locate
             // that entry.
             Err(error) if exit_code(&error) == Exit::Unhealthy as u8 => match count {
+                1 if is_temporary(&error) => return Err(error),
                 1 => return Ok(Some(format!("no replica can read this entry: {error}"))),
                 _ => {
                     most = count / 2;
@@ -162,7 +217,7 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &LogKeys) -> anyhow::Res
             checkpoint.origin
         )));
     }
-    if let Some((_, claim)) = log.claims.front() {
+    if let Some((_, claim)) = log.claims.front().filter(|_| !log.may_lag) {
         let reason = format!(
             "audit records are missing: record {} of the cluster log says that this log had {} records, but this log \
              is shorter",
@@ -198,6 +253,8 @@ async fn tile_roots(admin: &Admin, partition: &str, tiles: Range<u64>) -> anyhow
 #[derive(Default)]
 struct Log {
     group: u32,
+    /// Whether the checkpoint is from a replica that may lack the newest records.
+    may_lag: bool,
     eras: Eras,
     entries: u64,
     tree: Frontier,

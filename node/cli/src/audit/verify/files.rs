@@ -18,6 +18,7 @@ use nethical_audit::cluster::ClusterLeaf;
 use nethical_audit::keys::keyring::parse_kek;
 use nethical_audit::keys::{KEY_BYTES, Keyring, seeds};
 use nethical_audit::note::VerifierKey;
+use nethical_audit::report::renamed;
 use nethical_audit::segment::stub::{STUB_ENDING, SegmentStub};
 use nethical_audit::segment::warm::check_warm;
 use nethical_audit::segment::{SegmentMeta, SegmentScan, SegmentSeal, WarmFooter, WarmHeader};
@@ -53,8 +54,9 @@ struct Copy {
     generations: Generations,
 }
 
-/// Verifies every log below `dir`.
-pub fn verify(dir: &Path) -> anyhow::Result<VerifyReport> {
+/// Verifies every log below `dir`, and counts the records that a `trusted` key or a successor has signed.
+/// If there are such keys, a log fails if only other keys have signed it.
+pub fn verify(dir: &Path, trusted: &[VerifierKey]) -> anyhow::Result<VerifyReport> {
     let mut report = VerifyReport { ok: true, ..VerifyReport::default() };
     let mut logs: BTreeMap<LogId, Longest> = BTreeMap::new();
     let mut copies: Vec<Copy> = Vec::new();
@@ -84,20 +86,37 @@ pub fn verify(dir: &Path) -> anyhow::Result<VerifyReport> {
         verify_copies(copies, &bar, &mut logs, &mut report)?;
     }
     bar.finish_and_clear();
-    hold_claims(&mut logs, &mut report);
+    let claims = hold_claims(&mut logs, &mut report);
+    let trusted = known.unwrap_or_default().endorsed_by(trusted);
     // Each restore from backup increases the era of all logs together. The cluster log's leaves do
     // not record an era, so use the highest era found in any log.
     let era = logs.values().map(|longest| longest.eras.current()).max().unwrap_or(1);
     for (log, longest) in logs {
         let mut tree = Frontier::default();
         longest.hashes.iter().for_each(|hash| tree.append(*hash));
-        report.add(LogId { era, ..log }, &tree, longest.bodies, !longest.bad);
+        let notes: Vec<&String> =
+            copies.iter().filter(|copy| copy.log == log).flat_map(|copy| &copy.checkpoints).collect();
+        // The checkpoints of a valid log are known to match its leaves.
+        let signed = notes.iter().filter_map(|note| signed_size(note, &trusted)).max().filter(|_| !longest.bad);
+        let is_foreign = !trusted.is_empty() && !notes.is_empty() && signed.is_none();
+        if is_foreign {
+            let reason = "the log's checkpoint is not signed by --key or by one of its successors".to_owned();
+            report.blame_leaf(log, 0, reason);
+        }
+        report.add(LogId { era, ..log }, &tree, signed.unwrap_or(0), longest.bodies, !longest.bad && !is_foreign);
     }
+    claims.iter().for_each(|claims| report.note_absent(claims));
     Ok(report)
 }
 
-/// Checks the partition checkpoints in the cluster log against the partition logs.
-fn hold_claims(logs: &mut BTreeMap<LogId, Longest>, report: &mut VerifyReport) {
+/// Returns the size in a checkpoint if one of `keys` has signed it.
+fn signed_size(note: &str, keys: &[VerifierKey]) -> Option<u64> {
+    let origin = Checkpoint::parse_unverified(note).ok()?.origin;
+    Checkpoint::open(note, &origin, &renamed(keys, &origin)).ok().map(|checkpoint| checkpoint.size)
+}
+
+/// Checks the partition checkpoints in the cluster log against the partition logs, and returns them.
+fn hold_claims(logs: &mut BTreeMap<LogId, Longest>, report: &mut VerifyReport) -> Vec<Claims> {
     let claims: Vec<Claims> = logs.values_mut().map(|longest| std::mem::take(&mut longest.claims)).collect();
     for claims in &claims {
         for log in claims.logs() {
@@ -126,6 +145,7 @@ fn hold_claims(logs: &mut BTreeMap<LogId, Longest>, report: &mut VerifyReport) {
             }
         }
     }
+    claims
 }
 
 /// Finds the directories below `top` that contain a file for which `is_wanted` returns `true`.

@@ -96,7 +96,7 @@ fn an_offloaded_segment_is_reported_only_if_its_stub_is_corrupt() {
     std::fs::remove_file(hot).expect("removed");
     let report = check(dir.path()).expect("it reads");
     assert_eq!((report.ok, report.offloaded, report.sealed), (true, 1, 1));
-    let refusal = crate::audit::verify::files::verify(dir.path()).expect_err("it lacks entries");
+    let refusal = crate::audit::verify::files::verify(dir.path(), &[]).expect_err("it lacks entries");
     assert!(refusal.to_string().contains("exist only in the backup"), "{refusal}");
     flip(&stub, 30);
     assert!(!check(dir.path()).expect("it reads").ok);

@@ -59,7 +59,7 @@ fn cluster(segments: &[Vec<u8>]) -> tempfile::TempDir {
 #[test]
 fn intact_copies_verify_and_are_counted_once() {
     let dir = cluster(&[segment("demo", 5, 1), segment("demo", 7, 1)]);
-    let report = verify(dir.path()).expect("readable");
+    let report = verify(dir.path(), &[]).expect("readable");
     assert!(report.ok, "{report:?}");
     assert_eq!((report.groups, report.replicas, report.entries), (1, 2, 7));
 }
@@ -74,7 +74,7 @@ fn checkpoints_need_the_cluster_signature_and_temporary_files_are_ignored() {
     let keep = |seed: u8| {
         let signer = Signer::from_seed("demo/p/3/1", &[seed; 32]).expect("a good name");
         std::fs::write(audit.join("checkpoint"), checkpoint.sign(&signer)).expect("written");
-        verify(dir.path()).expect("readable")
+        verify(dir.path(), &[]).expect("readable")
     };
     std::fs::write(audit.join("checkpoint.tmp"), "").expect("written");
     let report = keep(9);
@@ -84,11 +84,30 @@ fn checkpoints_need_the_cluster_signature_and_temporary_files_are_ignored() {
 }
 
 #[test]
+fn only_the_records_that_a_given_key_has_signed_are_authenticated() {
+    let bytes = segment("demo", 5, 1);
+    let leaves: Vec<Hash> = SegmentScan::new(&bytes).expect("own").map(|record| tree::leaf_hash(record.leaf)).collect();
+    let dir = cluster(&[bytes]);
+    let signer = |seed: u8| Signer::from_seed("demo/p/3/1", &[seed; 32]).expect("a good name");
+    let verified = |keys: &[VerifierKey]| {
+        let report = verify(dir.path(), keys).expect("readable");
+        (report.ok, report.unauthenticated())
+    };
+    assert_eq!(verified(&[signer(9).verifier_key()]), (true, 5), "there is no checkpoint");
+
+    let checkpoint = Checkpoint { origin: "demo/p/3/1".into(), size: 3, root: tree::root_of(&leaves[..3]) };
+    std::fs::write(dir.path().join("node-1/data/audit/3/checkpoint"), checkpoint.sign(&signer(9))).expect("written");
+    assert_eq!(verified(&[]), (true, 5));
+    assert_eq!(verified(&[signer(9).verifier_key()]), (true, 2));
+    assert_eq!(verified(&[signer(8).verifier_key()]), (false, 5), "the directory's own key is not trusted");
+}
+
+#[test]
 fn a_flipped_bit_is_reported() {
     let mut bytes = segment("demo", 5, 1);
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
-    let report = verify(cluster(&[bytes]).path()).expect("readable");
+    let report = verify(cluster(&[bytes]).path(), &[]).expect("readable");
     assert!(!report.ok);
     let bad = report.first_bad.expect("named");
     assert_eq!(bad.group, 3);
@@ -119,16 +138,16 @@ fn a_missing_or_unreadable_segment_is_reported_at_its_first_leaf() {
     let audit = dir.path().join("node-1/data/audit/3");
     let place = |(name, bytes): &(String, Vec<u8>)| std::fs::write(audit.join(name), bytes).expect("written");
     files.iter().for_each(place);
-    let report = verify(dir.path()).expect("readable");
+    let report = verify(dir.path(), &[]).expect("readable");
     assert!(report.ok && report.entries == 768, "{report:?}");
     let middle = audit.join(&files[1].0);
     std::fs::remove_file(&middle).expect("removed");
-    let bad = verify(dir.path()).expect("readable").first_bad.expect("named");
+    let bad = verify(dir.path(), &[]).expect("readable").first_bad.expect("named");
     assert!(bad.leaf_index == 256 && bad.segment.contains(&files[2].0), "{bad:?}");
     assert!(bad.reason.contains("record 256 is expected"), "{bad:?}");
     // Make the segment unreadable by putting a directory in its place.
     std::fs::create_dir(&middle).expect("made");
-    let report = verify(dir.path()).expect("readable");
+    let report = verify(dir.path(), &[]).expect("readable");
     assert_eq!(report.entries, 256, "the preceding segment was read");
     let bad = report.first_bad.expect("named");
     assert!(bad.leaf_index == 256 && bad.segment.contains(&files[1].0), "{bad:?}");
@@ -136,7 +155,7 @@ fn a_missing_or_unreadable_segment_is_reported_at_its_first_leaf() {
 
 #[test]
 fn replicas_that_disagree_are_reported_even_if_each_is_intact() {
-    let report = verify(cluster(&[segment("demo", 5, 1), segment("demo", 5, 2)]).path()).expect("readable");
+    let report = verify(cluster(&[segment("demo", 5, 1), segment("demo", 5, 2)]).path(), &[]).expect("readable");
     assert!(!report.ok);
     assert!(report.first_bad.expect("named").reason.contains("differs"), "the copies differ in every leaf's term");
 }
@@ -164,7 +183,7 @@ fn checkpoints_in_the_cluster_log_are_checked_against_each_log() {
     std::fs::create_dir_all(&above).expect("made");
     let verified = |claims: &[(u64, Hash)]| {
         std::fs::write(above.join(format!("{:020}.seg", 0)), cluster_segment(claims)).expect("written");
-        verify(dir.path()).expect("readable")
+        verify(dir.path(), &[]).expect("readable")
     };
     let two = (2, tree::root_of(&leaves[..2]));
     let five = (5, tree::root_of(&leaves));
@@ -182,10 +201,10 @@ fn checkpoints_in_the_cluster_log_are_checked_against_each_log() {
 
 #[test]
 fn segments_of_another_cluster_and_an_empty_directory_fail_verification() {
-    let report = verify(cluster(&[segment("other", 5, 1)]).path()).expect("readable");
+    let report = verify(cluster(&[segment("other", 5, 1)]).path(), &[]).expect("readable");
     assert!(!report.ok, "segments of another cluster");
     let empty = tempfile::tempdir().expect("temporary directory");
-    assert_eq!(crate::output::exit_code(&verify(empty.path()).expect_err("nothing there")), Exit::Usage as u8);
+    assert_eq!(crate::output::exit_code(&verify(empty.path(), &[]).expect_err("nothing there")), Exit::Usage as u8);
 }
 
 #[test]
