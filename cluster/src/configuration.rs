@@ -24,6 +24,7 @@ use crate::policy::Policies;
 
 mod export;
 mod plan;
+mod unmanaged;
 
 /// Time after which a request starts no further change.
 const REQUEST_TIME: Duration = Duration::from_secs(3);
@@ -53,6 +54,7 @@ async fn apply(features: Arc<Configurations>, by: Arc<Caller>, request: ApplyReq
     let (steps, kept) = plan::plan(&features, &by, topology, &request).await?;
 
     let clock = &features.control.env.clock;
+    let unmanaged = unmanaged::list(&features.control.rules.view(), &request.configuration, clock.wall_ns());
     let until = clock.now() + REQUEST_TIME;
     let mut is_stopped = request.dry_run;
     let mut changes = Vec::new();
@@ -74,7 +76,7 @@ async fn apply(features: Arc<Configurations>, by: Arc<Caller>, request: ApplyReq
         }
         changes.push(change);
     }
-    Ok(ApplyResult { changes, kept })
+    Ok(ApplyResult { changes, kept, unmanaged })
 }
 
 async fn submit(features: &Configurations, by: &Arc<Caller>, command: ChangeRulesV1) -> Result<ControlAck, Problem> {

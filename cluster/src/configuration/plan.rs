@@ -82,7 +82,7 @@ pub(super) async fn plan(
 }
 
 /// Names an item that belongs to a tenant, or to the cluster if `tenant` is empty.
-fn named(item: &str, tenant: &str) -> String {
+pub(super) fn named(item: &str, tenant: &str) -> String {
     match tenant {
         "" => format!("{item} of the cluster"),
         EVERY_TENANT => format!("{item} of all tenants"),

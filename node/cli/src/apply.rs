@@ -6,22 +6,29 @@ use clap::Args;
 use similar::TextDiff;
 
 use nethical_protocol::api::{
-    ApplyConfiguration, ApplyRequest, ApplyResult, ExportConfiguration, ItemChange, ItemState,
+    ApplyConfiguration, ApplyRequest, ApplyResult, ExportConfiguration, HoldQuery, ItemChange, ItemState, ListHolds,
 };
 
 use crate::connect::endpoint::EndpointArgs;
+use crate::connect::homes::page_of_all;
+use crate::connect::http::Admin;
 use crate::output::{self, Exit, Format, counted, stop};
 
 mod file;
+
+/// Number of holds per page, and maximum number of pages that are read.
+const HOLDS_PER_PAGE: usize = 200;
+const HOLD_PAGES_MAX: usize = 50;
 
 /// The arguments of `nethical apply`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "The file is TOML, and lists tenants, policies, limits, quarantine rules, prices, channels and \
     issuers (docs/how-to/configuration-as-code.md). All of it is validated before the first change.\n\n\
+    The output also lists what affects verdicts without being in the file, such as holds and always-allow grants. \
     Exits with 4 if a change has not been confirmed everywhere.\n\n\
     Examples:\n  nethical apply --export > nethical.toml\n  nethical apply -f nethical.toml --diff\n  \
-    nethical apply -f nethical.toml --prune"
+    nethical apply -f nethical.toml --check\n  nethical apply -f nethical.toml --prune"
 )]
 pub struct ApplyArgs {
     /// The configuration file.
@@ -30,6 +37,9 @@ pub struct ApplyArgs {
     /// Show the changes without making them.
     #[arg(long, alias = "dry-run")]
     diff: bool,
+    /// Like --diff, but exit with 1 if the cluster differs from the file in any listed way.
+    #[arg(long)]
+    check: bool,
     /// Remove the items of the cluster and of the listed tenants that are not in the file. Tenants are never
     /// deleted.
     #[arg(long)]
@@ -38,14 +48,15 @@ pub struct ApplyArgs {
     #[arg(long)]
     force: bool,
     /// Print the cluster's configuration in the format of the file.
-    #[arg(long, conflicts_with_all = ["file", "diff", "prune", "force"])]
+    #[arg(long, conflicts_with_all = ["file", "diff", "check", "prune", "force"])]
     export: bool,
     #[command(flatten)]
     endpoint: EndpointArgs,
 }
 
 /// Runs the command.
-pub async fn run(args: ApplyArgs, format: Format) -> anyhow::Result<()> {
+pub async fn run(mut args: ApplyArgs, format: Format) -> anyhow::Result<()> {
+    args.diff |= args.check;
     let Some(path) = &args.file else {
         let configuration = args.endpoint.call(ExportConfiguration {}).await?;
         return format.print(&configuration, || output::print_line(file::to_toml(&configuration)?.trim_end()));
@@ -60,8 +71,20 @@ pub async fn run(args: ApplyArgs, format: Format) -> anyhow::Result<()> {
         interruption =
             admin.call(ApplyConfiguration { body: request.clone() }).await.and_then(|next| merge(&mut result, next));
     }
+    // The output may contain a new secret, so it must appear even if the holds cannot be listed.
+    let holds = manual_holds(&admin).await;
+    result
+        .unmanaged
+        .extend(holds.unwrap_or_else(|error| vec![format!("any holds, which could not be listed: {error}")]));
     format.print(&result, || print(&result, &args))?;
     interruption.map_err(|error| error.context("only some of the changes were made"))?;
+    let differences = result.changes.len() + result.kept.len() + result.unmanaged.len();
+    if args.check && differences > 0 {
+        return Err(stop(
+            Exit::Failed,
+            format!("the cluster differs from the file in {}", counted(differences, "item")),
+        ));
+    }
 
     match result.changes.iter().find(|change| matches!(change.state, ItemState::Failed | ItemState::Pending)) {
         Some(ItemChange { item, state: ItemState::Failed, message, .. }) => {
@@ -73,6 +96,28 @@ pub async fn run(args: ApplyArgs, format: Format) -> anyhow::Result<()> {
         )),
         None => Ok(()),
     }
+}
+
+/// Names the active holds that people have placed. Automatic holds follow from the file's own rules.
+async fn manual_holds(admin: &Admin) -> anyhow::Result<Vec<String>> {
+    let query = HoldQuery { limit: Some(HOLDS_PER_PAGE), ..HoldQuery::default() };
+    let ask = |home, cursor| admin.call(ListHolds { query: HoldQuery { home, cursor, ..query.clone() } });
+    let mut items = Vec::new();
+    let mut cursor = None;
+    for _ in 0..HOLD_PAGES_MAX {
+        let page = page_of_all(cursor, ask).await?;
+        items.extend(page.holds.iter().filter(|held| !held.automatic).map(|held| format!("hold on {}", held.scope)));
+        if !page.missing_partitions.is_empty() {
+            items.push(format!("any holds in partitions {:?}, which could not be read", page.missing_partitions));
+            return Ok(items);
+        }
+        cursor = page.cursor;
+        if cursor.is_none() {
+            return Ok(items);
+        }
+    }
+    items.push("any further holds; run `nethical hold list`".to_owned());
+    Ok(items)
 }
 
 /// Returns `true` if the node stopped only because its time was up.
@@ -87,6 +132,7 @@ fn merge(result: &mut ApplyResult, next: ApplyResult) -> anyhow::Result<()> {
     let repeated = next.changes.iter().find(|change| result.changes.iter().any(|done| done.item == change.item));
     let conflict = repeated.map(|change| anyhow::anyhow!("someone else has changed {} in the meantime", change.item));
     result.changes.extend(next.changes);
+    result.unmanaged = next.unmanaged;
     conflict.map_or(Ok(()), Err)
 }
 
@@ -114,11 +160,19 @@ fn print(result: &ApplyResult, args: &ApplyArgs) -> anyhow::Result<()> {
 
     if !result.kept.is_empty() {
         let advice = if args.prune { "" } else { "; --prune removes all but the tenants" };
-        output::remark(&format!("not in the file, and kept: {}{advice}", result.kept.join(", ")));
+        output::print_line(&output::sanitize(&format!(
+            "not in the file, and kept: {}{advice}",
+            result.kept.join(", ")
+        )))?;
     }
+    for item in &result.unmanaged {
+        output::print_line(&output::sanitize(&format!("not in the file, and never pruned: {item}")))?;
+    }
+    let others = result.kept.len() + result.unmanaged.len();
     let applied = result.changes.iter().filter(|change| change.state == ItemState::Applied).count();
     output::print_line(&match result.changes.len() {
-        0 => "no changes".to_owned(),
+        0 if others == 0 => "no changes".to_owned(),
+        0 => format!("nothing to apply, but the cluster differs from the file in {}", counted(others, "item")),
         count if args.diff => format!("{} to make; nothing has changed", counted(count, "change")),
         count => format!("made {applied} of {}", counted(count, "change")),
     })

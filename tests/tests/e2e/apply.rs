@@ -36,6 +36,23 @@ fn verdicts(machines: &Machines) -> Vec<String> {
     ["refund", "export", "search", "search", "search"].map(verdict).to_vec()
 }
 
+/// Checks that whatever changes the verdicts of a cluster that matches `export.toml` is shown as drift.
+fn check_drift(machines: &Machines) {
+    machines.ok("nethical apply -f export.toml --check");
+    machines.ok("nethical hold place --tenant shop --tool wire --allow-unmatched && nethical agent quarantine shop a");
+    let (code, printed) = machines.run("nethical apply -f export.toml --prune --check");
+    assert!(code == 1 && !printed.contains("no changes"), "{code}: {printed}");
+    assert!(printed.contains("hold on tool `wire`") && printed.contains("hold on agent `a`"), "{printed}");
+
+    // The example has no policy for the cluster, and this one names no base.
+    let printed = machines.ok("nethical apply -f example.toml --prune --diff");
+    assert!(printed.contains("never pruned: policy of the cluster"), "{printed}");
+    let policy = r#"@id("no-export") forbid (principal, action, resource == Tool::"export");"#;
+    std::fs::write(machines.path("bare.toml"), format!("[[policies]]\ntext = '{policy}'\n")).expect("written");
+    let printed = machines.ok("nethical apply -f bare.toml --diff --force");
+    assert!(printed.contains("base `coding-agent` of the policy of the cluster"), "{printed}");
+}
+
 #[test]
 fn an_export_gives_an_empty_cluster_the_same_verdicts_and_an_empty_diff() {
     let mut machines = with_example();
@@ -54,6 +71,8 @@ fn an_export_gives_an_empty_cluster_the_same_verdicts_and_an_empty_diff() {
     assert_eq!(verdicts(&machines), expected);
     assert_eq!(machines.ok("nethical apply -f export.toml --prune"), "no changes\n");
     assert_eq!(machines.ok("nethical apply --export"), exported);
+
+    check_drift(&machines);
 
     let rotated = machines.ok("CHANNEL_OPS_URL=https://192.0.2.1/hunter3 \"$BINARY\" apply -f export.toml");
     assert!(rotated.contains("+ url = (a new value)") && !rotated.contains("hunter"), "{rotated}");
@@ -79,7 +98,7 @@ fn an_invalid_file_changes_nothing_and_only_pruning_removes_items() {
     machines.ok("nethical apply -f example.toml && printf '[[tenants]]\\ntenant = \"shop\"' >small.toml");
     machines.ok("nethical tenant put other && nethical limit set other own --rate 9 --period 1s --key agent");
     let kept = machines.ok("nethical apply -f small.toml");
-    assert!(kept.contains("no changes") && kept.contains("limit pace of tenant shop"), "{kept}");
+    assert!(kept.contains("nothing to apply") && kept.contains("limit pace of tenant shop"), "{kept}");
     assert!(machines.ok("nethical apply -f small.toml --prune").contains("made 8 of 8 changes"));
     let left = machines.ok("nethical apply --export | grep '^\\[' | tr -d '\\n'");
     assert_eq!(left, "[[tenants]][[tenants]][[policies]][[limits]]");

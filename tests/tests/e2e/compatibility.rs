@@ -35,7 +35,7 @@ fn check_state(machines: &Machines) {
     assert_eq!(decide(machines, "new", "pay"), json!(["allow", null]));
     assert_eq!(decide(machines, "new", "refund"), json!(["block", "policy"]));
     assert_eq!(decide(machines, "new", "deploy"), json!(["block", "hold"]));
-    machines.until("nethical apply -f configuration.toml --diff", "no changes");
+    machines.until("nethical apply -f configuration.toml --diff", "nothing to apply");
 
     // The first round is stored in a snapshot, and the second in the write-ahead log.
     for round in [1, 2] {

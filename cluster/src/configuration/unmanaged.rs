@@ -1,0 +1,44 @@
+//! Lists the control state that affects verdicts although applying a configuration does not change it.
+//! Without this list, an empty plan would suggest that the cluster decides as the file says.
+
+use std::collections::BTreeMap;
+
+use nethical_policy::default_bundle_text;
+use nethical_policy::layer::{self, Base, Layered, NO_BASE};
+use nethical_protocol::api::{Configuration, PolicySpec};
+
+use super::plan::named;
+use crate::policy::layering::active_text;
+use crate::rules::view::ControlView;
+
+/// Names the items in `view` that `wanted` does not determine. `now_ns` excludes expired grants.
+pub(super) fn list(view: &ControlView, wanted: &Configuration, now_ns: u64) -> Vec<String> {
+    let mut items = Vec::new();
+    let own_layer = Layered::of(view.policy_text()).layer;
+    let is_default = own_layer.is_empty() || own_layer == Layered::of(default_bundle_text()).layer;
+    if !is_default && wanted.policies.iter().all(|policy| !policy.tenant.is_empty()) {
+        items.push(named("policy", ""));
+    }
+    items.extend(wanted.policies.iter().filter_map(|policy| inherited_base(view, policy)));
+
+    let mut grants: BTreeMap<String, usize> = BTreeMap::new();
+    for (_, grant) in view.grants().list(None) {
+        if grant.until_ns > now_ns {
+            *grants.entry(grant.tenant.clone()).or_default() += 1;
+        }
+    }
+    items.extend(grants.iter().map(|(tenant, count)| format!("{} ({count})", named("always-allow grants", tenant))));
+    items.extend(view.blocklist().entries().iter().map(|entry| format!("blocked network {}", entry.network)));
+    items
+}
+
+/// Names the base that a policy keeps from the active bundle, unless a new cluster would choose the same.
+fn inherited_base(view: &ControlView, policy: &PolicySpec) -> Option<String> {
+    let tenant = Some(policy.tenant.as_str()).filter(|tenant| !tenant.is_empty());
+    let active = active_text(view, tenant);
+    let layered = Layered::of(active);
+    let base = layered.base_name();
+    let usual = if tenant.is_none() { Base::DEFAULT.name } else { NO_BASE };
+    let is_inherited = !active.is_empty() && !layer::names_base(&policy.text);
+    (is_inherited && base != usual).then(|| named(&format!("base `{base}` of the policy"), &policy.tenant))
+}
