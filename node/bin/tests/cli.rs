@@ -85,6 +85,28 @@ fn a_flag_overrides_the_environment() {
 }
 
 #[test]
+fn an_option_that_would_have_no_effect_is_rejected() {
+    let cases = [
+        ("limit set shop daily --budget 5 --period 1h", "cannot be used with"),
+        ("limit set shop pace --rate 5 --window 1h", "cannot be used with"),
+        ("limit set shop pace --rate 5 --key cluster,agent", "cannot be used with"),
+        ("limit price set model --remove --currency eur", "cannot be used with"),
+        ("limit settle 2.1.42 --release --batch 5", "cannot be used here"),
+        ("tenant put-rules shop --effect restrict", "--elevated"),
+        ("audit query --all --limit 5", "cannot be used with"),
+        ("audit fsck --status --wait 5", "cannot be used with"),
+        ("audit fsck --data files --endpoint 127.0.0.1:1", "cannot be used with"),
+        ("audit report --tenant shop verify report.html --key key", "'verify'"),
+        ("audit witness --data /dev/null --print-key --listen 127.0.0.1:1", "cannot be used with"),
+    ];
+    for (line, expected) in cases {
+        let output = nethical(&line.split(' ').collect::<Vec<_>>());
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(2) && error.contains(expected), "{line}: {error}");
+    }
+}
+
+#[test]
 fn invalid_invocations_fail_with_the_right_exit_code_and_an_explanation() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let file = |name: &str, bytes: &[u8]| {

@@ -105,7 +105,7 @@ pub struct SetArgs {
     kind: KindArgs,
     /// Period that --rate refers to, such as 60 (seconds), 90s or 5m.
     #[arg(long = "period", value_name = "TIME", default_value = "60", value_parser = when::seconds)]
-    #[arg(conflicts_with = "plan")]
+    #[arg(conflicts_with_all = ["plan", "budget", "rolling", "lifetime", "concurrency"])]
     period_s: u64,
     /// Maximum amount that a rate limit allows at once after an idle period. Defaults to the value
     /// of --rate.
@@ -115,6 +115,7 @@ pub struct SetArgs {
     /// with the window 1d resets at midnight UTC. A budget also accepts `day`, `week` or `month`,
     /// which are calendar periods in --timezone.
     #[arg(long, value_name = "TIME", default_value = "1d", value_parser = WindowArg::parse)]
+    #[arg(conflicts_with_all = ["rate", "plan", "lifetime", "concurrency"])]
     window: WindowArg,
     /// Time zone in which a budget's calendar day, week or month begins, such as Asia/Tokyo.
     /// Default: the tenant's time zone, or UTC if it has none.
@@ -226,6 +227,10 @@ impl WindowArg {
 
 impl SetArgs {
     fn spec(&self) -> anyhow::Result<LimitSpec> {
+        if self.key.len() > 1 && self.key.contains(&KeyArg::Cluster) {
+            return Err(stop(Exit::Usage, "--key cluster is a single counter, so it cannot be used with other keys"));
+        }
+
         Ok(LimitSpec {
             unit: money::counted(&self.unit).into_owned(),
             key: self.key.iter().filter_map(|part| part.part()).collect(),

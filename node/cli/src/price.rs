@@ -85,6 +85,7 @@ pub struct SetArgs {
     currency: String,
     /// Remove the model from the price table. Its built-in price, if any, then applies again.
     #[arg(long, conflicts_with_all = ["input", "output_price", "cache_read", "cache_write"])]
+    #[arg(conflicts_with_all = ["input_tokens_max", "output_tokens_max", "currency"])]
     remove: bool,
     #[command(flatten)]
     endpoint: EndpointArgs,

@@ -22,6 +22,7 @@ pub const HELP: &str = "Each --elevated, --violations or --finding flag defines 
     nethical tenant put-rules airline";
 
 #[derive(Debug, Args)]
+#[command(group(clap::ArgGroup::new("conditions").args(["elevated", "violations", "finding"]).multiple(true)))]
 pub struct PutRulesArgs {
     /// Tenant whose agents the quarantine rules apply to.
     #[arg(required_unless_present = "all", conflicts_with = "all")]
@@ -44,9 +45,10 @@ pub struct PutRulesArgs {
     finding: Vec<QuarantineWhen>,
     /// Whether to block or restrict the actions of a quarantined agent.
     #[arg(long, default_value = "block", value_parser = one_of(HoldEffect::ALL, HoldEffect::as_str))]
+    #[arg(requires = "conditions")]
     effect: HoldEffect,
     /// Time until the quarantine expires, such as 90s, 30m or 7d. With 0, it never expires.
-    #[arg(long = "ttl", default_value = "0", value_name = "TIME", value_parser = when::seconds)]
+    #[arg(long = "ttl", default_value = "0", value_name = "TIME", value_parser = when::seconds, requires = "conditions")]
     ttl_s: u64,
     #[command(flatten)]
     endpoint: EndpointArgs,

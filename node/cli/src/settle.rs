@@ -64,6 +64,10 @@ pub struct SettleArgs {
 
 /// Runs the command.
 pub async fn run(args: SettleArgs, format: Format) -> anyhow::Result<()> {
+    if args.target.batch > 1 {
+        return Err(stop(Exit::Usage, "--batch cannot be used here, because the command settles one reservation"));
+    }
+
     let report = UsageReport {
         used: args.commit.unwrap_or_default(),
         usage: args.usage.zip(args.usage_format).map(|(json, format)| ProviderUsage { format, json }),

@@ -37,16 +37,21 @@ pub const EXAMPLES: &str = "An audit log is stored in files called segments. Thi
 #[derive(Debug, Args)]
 pub struct FsckArgs {
     /// Check the audit log files below this directory instead of contacting a node.
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", conflicts_with = "endpoint")]
     data: Option<PathBuf>,
     /// Show the results of the most recent corruption scan, without starting a new one.
     #[arg(long, conflicts_with = "data")]
     status: bool,
     /// How long to wait for the scan, such as 90s or 10m. The scan continues if the wait times out.
     #[arg(long, default_value = "1h", value_name = "TIME", value_parser = when::seconds)]
+    #[arg(conflicts_with_all = ["data", "status"])]
     wait: u64,
-    #[command(flatten)]
-    endpoint: EndpointArgs,
+    /// HTTP URL of any node in the cluster. Used unless --data is given [env: NETHICAL_ENDPOINT].
+    #[arg(long, value_name = "URL")]
+    endpoint: Option<String>,
+    /// Administrator's bearer token.
+    #[arg(long, env = "NETHICAL_TOKEN", hide_env_values = true, value_name = "TOKEN")]
+    token: Option<String>,
 }
 
 /// Runs `nethical audit fsck`.
@@ -54,7 +59,7 @@ pub async fn run(args: FsckArgs, format: Format) -> anyhow::Result<()> {
     if let Some(dir) = &args.data {
         return files::run(dir, format);
     }
-    let admin = args.endpoint.connect()?;
+    let admin = EndpointArgs::given(args.endpoint, args.token).connect()?;
     let found = match args.status {
         true => admin.call(GetFsck {}).await?,
         false => passed(&admin, Duration::from_secs(args.wait)).await?,

@@ -107,7 +107,7 @@ pub struct QueryArgs {
     cursor: Option<String>,
     /// Print all matching audit records instead of one page, up to 100,000. For more, use `nethical
     /// audit export`.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "limit")]
     all: bool,
     #[command(flatten)]
     endpoint: EndpointArgs,

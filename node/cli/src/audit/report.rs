@@ -22,7 +22,7 @@ const WAIT: Duration = Duration::from_secs(120);
 
 /// See `nethical audit report --help`.
 #[derive(Debug, Args)]
-#[command(subcommand_negates_reqs = true)]
+#[command(subcommand_negates_reqs = true, args_conflicts_with_subcommands = true)]
 #[command(after_help = "The period from --since to --until is extended so that it starts and ends on a full hour.\n\n\
     Examples:\n  nethical audit report --tenant shop --since 2026-11-01 --until 2026-12-01 --out november.html\n  \
     nethical audit report verify november.html --key cluster.vkey")]

@@ -57,7 +57,7 @@ pub struct WitnessArgs {
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
     /// Print the witness's public key and exit.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["listen", "log"])]
     print_key: bool,
 }
 
