@@ -521,7 +521,7 @@ async fn rotate_keys(
     caller: Arc<Caller>,
     request: RotateKeys,
 ) -> Result<VerifierKeys, Problem> {
-    let overlap_s = request.body.overlap_s();
+    let overlap_s = request.body.overlap_s()?;
     let RotateSpec { node, reason, .. } = request.body;
     let ack = match node {
         Some(node) => rotate_node_key(&rotation, &caller.credential, NodeId(node), reason).await?,

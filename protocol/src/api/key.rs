@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::error::{Code, Problem};
 use crate::limits::OVERLAP_S_DEFAULT;
 use crate::schema;
 
@@ -117,14 +118,22 @@ pub struct RotateSpec {
     /// checkpoints. The default is one week. A value of 0 ends an overlap that is in progress.
     #[schema(maximum = 31622400)]
     pub overlap_s: Option<u64>,
-    /// If set, rotate the cosigning key of the given node instead of the cluster's signing key.
+    /// If set, rotate the cosigning key of the given node instead of the cluster's signing key. A
+    /// cosigning key is replaced without an overlap.
     pub node: Option<u64>,
 }
 
 impl RotateSpec {
     /// Returns the requested overlap in seconds, or the default if the request specifies none.
-    pub fn overlap_s(&self) -> u64 {
-        self.overlap_s.unwrap_or(OVERLAP_S_DEFAULT)
+    ///
+    /// # Errors
+    /// Returns `malformed-request` if an overlap is requested for a cosigning key.
+    pub fn overlap_s(&self) -> Result<u64, Problem> {
+        if self.node.is_some() && self.overlap_s.is_some_and(|overlap_s| overlap_s > 0) {
+            let detail = "`overlap_s` cannot be used with `node`, because a cosigning key is replaced immediately";
+            return Err(Problem::new(Code::MalformedRequest, detail));
+        }
+        Ok(self.overlap_s.unwrap_or(OVERLAP_S_DEFAULT))
     }
 }
 
@@ -136,5 +145,18 @@ impl VerifierKeys {
         all.sort();
         all.dedup();
         all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_overlap_is_rejected_for_a_cosigning_key() {
+        let cluster = RotateSpec { overlap_s: Some(60), ..RotateSpec::default() };
+        assert_eq!(cluster.overlap_s().ok(), Some(60));
+        assert!(RotateSpec { node: Some(2), ..cluster }.overlap_s().is_err());
+        assert!(RotateSpec { node: Some(2), ..RotateSpec::default() }.overlap_s().is_ok());
     }
 }

@@ -87,7 +87,11 @@ impl Workload {
     /// Rotates the cluster's signing key, or the cosigning key of `node` if it is not 0. Checks the
     /// published checkpoints until some time after the rotation has completed.
     pub async fn rotate_keys(self, overlap_s: u64, node: u64, rng: &mut ChaCha12Rng) {
-        let spec = RotateSpec { overlap_s: Some(overlap_s), node: (node > 0).then_some(node), ..RotateSpec::default() };
+        let spec = RotateSpec {
+            overlap_s: (node == 0).then_some(overlap_s),
+            node: (node > 0).then_some(node),
+            ..RotateSpec::default()
+        };
         let mut seen = KnownKeys::default();
         self.record_keys(&mut seen);
         let asked = self.administer(rng, move |service| {
