@@ -194,10 +194,14 @@ impl Offline {
 }
 
 /// Returns the head among a partition's `pins` that belongs to the same point as `control`.
+///
+/// A jump of the clock creates a pin that spans many boundaries, and therefore overlaps other pins. The
+/// right one is the last head before the boundary.
 fn matching<'a>(control: &PinV1, pins: &'a [PinV1]) -> Option<&'a HeadV1> {
     let boundary = boundary_of(control);
     let covers = |pin: &&PinV1| (pin.boundaries.0..=pin.boundaries.1).contains(&boundary);
-    pins.iter().filter(covers).find(|pin| pin.revision <= control.revision).map(|pin| &pin.head)
+    let usable = pins.iter().filter(covers).filter(|pin| pin.revision <= control.revision);
+    usable.map(|pin| &pin.head).max_by_key(|head| head.at_ns)
 }
 
 async fn intact_pins(backup: &GroupBackup, era: Era) -> BackupResult<Vec<PinV1>> {
@@ -212,4 +216,43 @@ async fn newest_head(backup: &GroupBackup, era: Era) -> BackupResult<HeadV1> {
 
 fn no_backup(backup: &GroupBackup) -> BackupError {
     refused(format!("partition {} has no backup", backup.group))
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_protocol::ids::ControlRevision;
+    use nethical_protocol::version::ClusterVersion;
+
+    use super::*;
+    use crate::backup::repository::{BaseV1, BlobV1, SummaryV1};
+
+    const HOUR_NS: u64 = 3_600 * SECOND_NS;
+
+    /// Returns the pin of a head that was written one second before the first boundary.
+    fn pin(boundaries: (u64, u64)) -> PinV1 {
+        let at_ns = boundaries.0 * HOUR_NS - SECOND_NS;
+        let revision = ControlRevision(1);
+        let blob = || BlobV1 { name: String::new(), bytes: 0 };
+        let summary = SummaryV1 {
+            position: (1, 1),
+            tree: (1, [1; 32]),
+            revision,
+            cleared_revision: revision,
+            rings: Vec::new(),
+            version: ClusterVersion::FIRST,
+        };
+        let base = BaseV1 { summary: summary.clone(), at_ns, snapshot: blob(), manifest: blob(), tail: blob() };
+        let head = HeadV1 { cluster_id: [1; 32], summary, at_ns, base, batches: Vec::new() };
+        PinV1 { head, boundaries, revision, cleared_revision: revision, partitions: Vec::new() }
+    }
+
+    #[test]
+    fn a_pin_from_a_clock_jump_does_not_replace_the_pins_that_it_overlaps() {
+        let right = pin((105, 105));
+        let after_jump_ahead = [pin((100, 9_700)), right.clone()];
+        let before_jump_back = [right.clone(), pin((1, 110))];
+        for pins in [after_jump_ahead, before_jump_back] {
+            assert_eq!(matching(&right, &pins).map(|head| head.at_ns), Some(right.head.at_ns));
+        }
+    }
 }

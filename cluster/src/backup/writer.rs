@@ -332,7 +332,8 @@ impl Writer<'_> {
         let bytes = head.batches.iter().map(|batch| batch.bytes).sum::<u64>() + log.bytes_after(index);
         let progress = self.term.backups.replicas.backup.progress(self.backup.group);
         let boundary_at = |at_ns| points::boundary_at(GroupId::CONTROL, at_ns);
-        let is_pin_due = self.backup.group == GroupId::CONTROL && boundary_at(now_ns) > boundary_at(head.base.at_ns);
+        // A base that a wrong clock has dated in the future would prevent all pins until that date.
+        let is_pin_due = self.backup.group == GroupId::CONTROL && boundary_at(now_ns) != boundary_at(head.base.at_ns);
         !self.is_damaged
             && !is_pin_due
             && !self.has_repaired_segment()
@@ -340,7 +341,7 @@ impl Writer<'_> {
             && log.purged_index() <= index
             && bytes <= BATCHES_BYTES_MAX.max(2 * head.base.snapshot.bytes)
             && (head.batches.len() as u64) < probe::knob("backup.batches", BATCHES_MAX)
-            && now_ns.saturating_sub(head.base.at_ns) < BASE_AGE_MAX_NS
+            && now_ns.abs_diff(head.base.at_ns) < BASE_AGE_MAX_NS
             && summary.version == head.base.summary.version
             && summary.cleared_revision == head.base.summary.cleared_revision
     }
