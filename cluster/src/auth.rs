@@ -151,7 +151,7 @@ fn register_blocklist(auth: &Arc<Auth>, handlers: &mut Handlers) {
 /// found.
 fn role_of(auth: &Auth, caller: &Caller, id: &str) -> Result<Role, Problem> {
     let view = auth.rules.view();
-    let held = view.credentials().get(id).filter(|held| held.is_valid(auth.env.clock.wall_ns()));
+    let held = view.credentials().get(id).filter(|held| secrets::is_live(auth, &view, held));
     held.filter(|held| caller.sees(&held.tenant)).map(|held| held.role).ok_or_else(|| no_credential(id))
 }
 

@@ -15,7 +15,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::GROUPS_MAX;
 
 use crate::agents::homes;
-use crate::auth::secrets::{check_valid, random_id_and_secret};
+use crate::auth::secrets::{check_valid, is_live, log_now_ns, random_id_and_secret};
 use crate::auth::tokens::is_token;
 use crate::auth::{Auth, admin_keys, sessions};
 use crate::control::backed_up::{AwaitBackupRequestV1, backed_up};
@@ -46,7 +46,7 @@ pub fn identify_as_last_known(auth: &Auth, proof: &Proof) -> Option<Caller> {
         // The stored admin keys can be newer than the view, which is rebuilt after a restart.
         Proof::Key(key) => found.filter(|caller| caller.role != Role::Root).or_else(|| {
             let configured = auth.rules.options.admin_token.as_ref();
-            auth.admin_keys.lock().as_ref()?.identify(key, configured, auth.env.clock.wall_ns())
+            auth.admin_keys.lock().as_ref()?.identify(key, configured, log_now_ns(auth))
         }),
         Proof::Session(secret) => found.or_else(|| sessions::identify_local(auth, &view, secret)),
         Proof::Certificate(_) => found,
@@ -59,7 +59,7 @@ fn identify_in(auth: &Auth, view: &ControlView, proof: &Proof) -> Result<Caller,
     match proof {
         Proof::Key(text) if is_token(text) => auth.tokens.caller(view, &*auth.env.clock, text),
         Proof::Session(secret) => sessions::identify(auth, view, secret),
-        _ => check_valid(auth, view.credentials().proven(proof)).map(caller_of),
+        _ => check_valid(auth, view, view.credentials().proven(proof)).map(caller_of),
     }
 }
 
@@ -73,15 +73,14 @@ pub fn check_caller(auth: &Auth, caller: &Caller) -> Result<(), Problem> {
     }
     match &caller.token {
         Some(token) => auth.tokens.check(&view, &*auth.env.clock, caller, token),
-        None => check_valid(auth, view.credentials().get(&caller.credential)).map(drop),
+        None => check_valid(auth, &view, view.credentials().get(&caller.credential)).map(drop),
     }
 }
 
 /// Lists the active credentials, sorted by tenant and name.
 pub fn list(auth: &Auth, tenant: Option<&str>) -> KeyList {
     let view = auth.rules.view();
-    let now_ns = auth.env.clock.wall_ns();
-    let wanted = |held: &&Credential| held.is_valid(now_ns) && tenant.is_none_or(|tenant| held.tenant == tenant);
+    let wanted = |held: &&Credential| is_live(auth, &view, held) && tenant.is_none_or(|tenant| held.tenant == tenant);
     let mut credentials: Vec<KeyView> =
         view.credentials().all().filter(wanted).map(|held| held.clone().into()).collect();
     credentials.sort_by(|one, other| {
@@ -164,8 +163,7 @@ pub async fn rotate(auth: Arc<Auth>, caller: &Caller, old: String, spec: RotateK
     if old != caller.credential {
         check_may_assign(&view, caller, &held.groups)?;
     }
-    let clock = &auth.env.clock;
-    let left_s = held.until_ns.saturating_sub(clock.wall_ns()).div_ceil(1_000_000_000);
+    let left_s = held.until_ns.saturating_sub(log_now_ns(&auth)).div_ceil(1_000_000_000);
     let ttl_s = if held.until_ns == 0 { 0 } else { left_s.max(1) };
     let (id, key) = fresh(&auth, held.role);
     let credential =

@@ -5,11 +5,26 @@ use nethical_protocol::error::Problem;
 
 use crate::auth::Auth;
 use crate::auth::tokens::refused;
+use crate::rules::view::ControlView;
+
+/// Returns the estimated log time, in nanoseconds since the Unix epoch.
+pub(super) fn log_now_ns(auth: &Auth) -> u64 {
+    auth.control.clock_monitor.log_now_ns(&*auth.env.clock)
+}
+
+/// Returns `true` if a credential of `view` has not expired.
+pub(super) fn is_live(auth: &Auth, view: &ControlView, held: &Credential) -> bool {
+    view.credentials().is_live(held, auth.env.clock.wall_ns(), || log_now_ns(auth))
+}
 
 /// Fails unless the credential was found and has not expired.
-pub(super) fn check_valid<'a>(auth: &Auth, found: Option<&'a Credential>) -> Result<&'a Credential, Problem> {
+pub(super) fn check_valid<'a>(
+    auth: &Auth,
+    view: &ControlView,
+    found: Option<&'a Credential>,
+) -> Result<&'a Credential, Problem> {
     match found {
-        Some(held) if held.is_valid(auth.env.clock.wall_ns()) => Ok(held),
+        Some(held) if is_live(auth, view, held) => Ok(held),
         Some(_) => Err(refused("the credential has expired")),
         None => Err(refused("the credential is unknown or revoked")),
     }

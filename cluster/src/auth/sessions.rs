@@ -18,7 +18,7 @@ use nethical_protocol::control::caller::{Caller, DEVELOPER, forbidden};
 use nethical_protocol::error::Problem;
 
 use crate::auth::Auth;
-use crate::auth::secrets::{check_valid, random_id_and_secret};
+use crate::auth::secrets::{check_valid, log_now_ns, random_id_and_secret};
 use crate::auth::tokens::refused;
 use crate::control::change::{await_revision, submit_change_as};
 use crate::rules::ControlCommandV1;
@@ -51,7 +51,7 @@ pub async fn start(auth: &Auth, caller: &Caller) -> Result<String, Problem> {
         digest: Sha256::digest(&secret),
         credential: caller.credential.clone(),
         tenant: caller.tenant.clone().unwrap_or_default(),
-        since_ns: auth.env.clock.wall_ns(),
+        since_ns: log_now_ns(auth),
         id,
     };
 
@@ -115,14 +115,14 @@ pub(super) fn identify_local(auth: &Auth, view: &ControlView, secret: &str) -> O
 
 /// Returns the session with this id. Fails if it has ended or expired.
 pub(super) fn check(auth: &Auth, view: &ControlView, id: &str) -> Result<Arc<SessionV1>, Problem> {
-    let session = view.sessions().get(id, auth.env.clock.wall_ns());
+    let session = view.sessions().get(id, log_now_ns(auth));
     session.filter(|_| !is_ending(auth, id)).cloned().ok_or_else(ended)
 }
 
 /// Fails if `caller` uses a session that is too old to create credentials.
 pub(crate) fn check_recent_login(auth: &Auth, caller: &Caller) -> Result<(), Problem> {
     let Some(id) = &caller.session else { return Ok(()) };
-    if check(auth, &auth.rules.view(), id)?.age_s(auth.env.clock.wall_ns()) <= RECENT_LOGIN_S {
+    if check(auth, &auth.rules.view(), id)?.age_s(log_now_ns(auth)) <= RECENT_LOGIN_S {
         return Ok(());
     }
     let minutes = RECENT_LOGIN_S / 60;
@@ -132,14 +132,14 @@ pub(crate) fn check_recent_login(auth: &Auth, caller: &Caller) -> Result<(), Pro
 fn find(auth: &Auth, sessions: &Sessions, secret: &str) -> Option<Arc<SessionV1>> {
     let (id, _) = secret.split_once('_')?;
     let digest = Sha256::digest(secret);
-    sessions.get(id, auth.env.clock.wall_ns()).filter(|session| session.digest == digest).cloned()
+    sessions.get(id, log_now_ns(auth)).filter(|session| session.digest == digest).cloned()
 }
 
 fn caller_of(auth: &Auth, view: &ControlView, session: &SessionV1, secret: &str) -> Result<Caller, Problem> {
     let caller = if session.credential == DEVELOPER {
         Caller::root(DEVELOPER)
     } else if session.encrypted_token.is_empty() {
-        crate::rules::credentials::caller_of(check_valid(auth, view.credentials().get(&session.credential))?)
+        crate::rules::credentials::caller_of(check_valid(auth, view, view.credentials().get(&session.credential))?)
     } else {
         let token = decrypt_secret(&token_key(secret), &session.id, &session.encrypted_token).ok_or_else(ended)?;
         let until_ns = session.outlives_token.then(|| session.until_ns());

@@ -248,6 +248,15 @@ impl Credentials {
         self.tenant_bytes.get(tenant).copied().unwrap_or(0)
     }
 
+    /// Returns `true` if `held` has not expired. Times are nanoseconds since the Unix epoch.
+    ///
+    /// Log time can be ahead of the wall clock after a wrong clock has been corrected. The overlap of a
+    /// rotated key began in log time, so it must end in log time too. Other credentials expire by the
+    /// wall clock, so that the wrong clock does not lock them out.
+    pub fn is_live(&self, held: &Credential, wall_ns: u64, log_ns: impl FnOnce() -> u64) -> bool {
+        held.is_valid(if self.replaced.contains_key(&held.id) { log_ns() } else { wall_ns })
+    }
+
     /// Returns the credentials that were replaced in a key rotation, sorted by id.
     pub(super) fn replaced(&self) -> impl Iterator<Item = &Credential> {
         self.replaced.keys().filter_map(|id| self.get(id))

@@ -123,6 +123,19 @@ fn a_rotated_key_stays_valid_for_the_overlap_but_not_past_its_expiry() {
 }
 
 #[test]
+fn only_a_rotated_key_expires_by_a_log_time_that_is_ahead_of_the_clock() {
+    let mut state = initial_state();
+    put(&mut state, credential("a1", Role::Gateway, "bank"));
+    let newer = Credential { mark: mark_of("nth_a2_11"), ..credential("a2", Role::Gateway, "bank") };
+    let replaces = Some(("a1".to_owned(), 0));
+    submit(&mut state, 7_300, ControlCommandV1::PutCredential { credential: newer, ttl_s: 60, replaces });
+
+    let held = state.credentials();
+    let is_live = |id: &str| held.is_live(held.get(id).expect("it exists"), 200 * SECOND_NS, || 7_400 * SECOND_NS);
+    assert!(!is_live("a1") && is_live("a2"));
+}
+
+#[test]
 fn a_certificate_maps_to_only_one_credential() {
     let mut state = initial_state();
     let named = |id: &str| Credential {
