@@ -191,7 +191,7 @@ async fn on_agent(
 /// Returns how many more people must approve before the holds on a scope are lifted, according to
 /// this node's control state. Returns 0 if one person is enough or if the scope has no hold.
 fn missing(holds: &Holds, spec: &HoldSpec) -> u8 {
-    let missing = holds.rules.view().missing(&spec.scope, holds.env.clock.wall_ns());
+    let missing = holds.rules.view().missing(&spec.scope, holds.replicas.log_now_ns());
     if missing == 1 && !spec.is_guarded() && spec.approver.is_empty() { 0 } else { missing }
 }
 

@@ -238,6 +238,12 @@ impl LocalReplicas {
         self.acknowledged.lock().get(&(group, replica)).max(progress.matched.get(&replica)).copied()
     }
 
+    /// Estimates the current log time, in nanoseconds since the Unix epoch. Use it instead of the wall
+    /// clock to compare with the times in the partitions' state.
+    pub fn log_now_ns(&self) -> u64 {
+        self.clock_monitor.log_now_ns(&*self.env.clock)
+    }
+
     /// Returns the rule that decides which audit record bodies may be deleted from the segment
     /// files of `store`, because they have expired or were erased. The rule is derived from the
     /// partition state that this node has applied. The control group gets the default rule.

@@ -131,7 +131,7 @@ pub async fn revoke(
     let ack = commit(approvals.control.clone(), caller, ControlCommandV1::RevokeGrant { id, tenant }).await?;
 
     let view = approvals.rules.view();
-    let now_ns = approvals.rules.env.clock.wall_ns();
+    let now_ns = approvals.replicas.log_now_ns();
     let overlapping = revoked.filter(|_| view.revision() >= ack.revision).map(|revoked| {
         let mut others = view.grants().list(Some(&revoked.tenant));
         others.retain(|(_, other)| {
@@ -142,7 +142,7 @@ pub async fn revoke(
     Ok(GrantRevocation { ack, overlapping })
 }
 
-/// Returns one page of the grants that have not expired by this node's clock.
+/// Returns one page of the grants that have not expired.
 ///
 /// # Errors
 /// Returns `not-ready` if this node cannot catch up with the control group.
@@ -154,7 +154,7 @@ pub async fn list(approvals: Arc<Approvals>, query: GrantQuery) -> Result<GrantL
     approvals.rules.tenant_filter(query.tenant.as_deref())?;
     let after = query.cursor.as_deref().map_or(Ok(0), str::parse::<u64>);
     let after = after.map_err(|error| Problem::new(Code::MalformedRequest, format!("cursor: {error}")))?;
-    let now_ns = approvals.rules.env.clock.wall_ns();
+    let now_ns = approvals.replicas.log_now_ns();
 
     let mut found = approvals.rules.view().grants().list(query.tenant.as_deref());
     found.retain(|(id, grant)| id.0 > after && grant.until_ns > now_ns);

@@ -84,7 +84,7 @@ impl HoldAgentRequestV1 {
             authority: self.spec.authority,
             control_rev: view.revision(),
         };
-        check_release(&leader_state, &order, &self, holds.env.clock.wall_ns())?;
+        check_release(&leader_state, &order, &self, holds.replicas.log_now_ns())?;
         let header = if self.lift { HeaderV1::LiftHold(order) } else { HeaderV1::PlaceHold(order) };
         held(&holds, &replica, &leader_state, header, sealed.bytes).await
     }

@@ -136,7 +136,7 @@ fn of_rules(
         (Some(held), Some(wanted)) => held == wanted,
         _ => true,
     };
-    let in_force = view.holds(holds.env.clock.wall_ns());
+    let in_force = view.holds(holds.replicas.log_now_ns());
     let wanted = in_force.filter(|(id, held)| id.0 > after && holds_them(held));
     let awaiting = |id: ControlRevision| {
         let behind = responses.iter().filter(|(_, response)| response.control_rev < id).map(|(group, _)| group.0);
@@ -188,7 +188,7 @@ impl HeldAgentsRequestV1 {
         let machine = replica.machine.lock();
         check_handoffs_known(&machine.ledger, self.ended_below)?;
         let topology = holds.topology.now();
-        let now_ns = holds.env.clock.wall_ns();
+        let now_ns = holds.replicas.log_now_ns();
         let record_of = |hold: AgentHold| topology.id_of(hold.group.unwrap_or(self.group), hold.leaf_index);
         let agents = machine.ledger.held_agents().map(|(key, hold, missing)| HeldAgentV1 {
             id: record_of(hold),

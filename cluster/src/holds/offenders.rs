@@ -72,7 +72,7 @@ impl OffenderHoldRequestV1 {
     /// Looks for an active hold, after confirming with a quorum that this node is the leader.
     pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> OffenderHoldResponseV1 {
         let (replica, _) = confirmed_local_leader(&holds.replicas, self.group, TIMEOUT).await?;
-        let now_ns = holds.env.clock.wall_ns();
+        let now_ns = holds.replicas.log_now_ns();
         let machine = replica.machine.lock();
         check_handoffs_known(&machine.ledger, self.ended_below)?;
         let mut matching = machine

@@ -54,8 +54,9 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
         topology.active().map(|member| node_status(member, &groups, &reports, now_ns / 1_000_000)).collect();
     let (survival, homes) = fault_tolerance(&topology, &nodes, &groups);
     let view = membership.rules.view();
-    let all_agents_held =
-        view.holds(now_ns).any(|(_, held)| held.spec.scope == HoldScope::All && held.spec.effect == HoldEffect::Block);
+    let all_agents_held = view
+        .holds(membership.replicas.log_now_ns())
+        .any(|(_, held)| held.spec.scope == HoldScope::All && held.spec.effect == HoldEffect::Block);
     // Use a set to remove duplicate warnings. For example, if no home is led from a region, every
     // node in that region reports the same warning.
     let mut warnings: BTreeSet<String> = reports.iter().flat_map(|report| report.warnings.clone()).collect();

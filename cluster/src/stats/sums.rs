@@ -236,7 +236,7 @@ pub(crate) async fn count(
     tenants: &[Arc<Tenant>],
 ) -> Result<StatsView, Problem> {
     let view = stats.rules.view();
-    let query = query_of(&view, asked, tenants, stats.env.clock.wall_ns())?;
+    let query = query_of(&view, asked, tenants, stats.replicas.log_now_ns())?;
     let limit = asked.limit.unwrap_or(if asked.step.is_some() { ROWS_MAX } else { ROWS_DEFAULT });
     if !(1..=ROWS_MAX).contains(&limit) {
         return Err(malformed(format!("limit must be 1 to {ROWS_MAX}")));

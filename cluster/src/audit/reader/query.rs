@@ -171,7 +171,7 @@ impl Paging {
         let cursor = match &query.cursor {
             None if query.from_end && !ascending => return Err(malformed("from_end needs order=asc")),
             None if query.from_end => {
-                let since_ns = reader.env.clock.wall_ns().saturating_sub(NOW_SLACK.as_nanos() as u64).max(1);
+                let since_ns = reader.replicas.log_now_ns().saturating_sub(NOW_SLACK.as_nanos() as u64).max(1);
                 Cursor { since_ns, ..start }
             }
             None => start,
