@@ -118,7 +118,11 @@ impl ClockMonitor {
     /// Records the latest log time of a partition on this node.
     pub fn record_log_time(&self, log_ns: u64, clock: &dyn Clock) {
         self.record_past_time(log_ns);
-        self.progress.lock().record(log_ns, clock.now());
+
+        let reading = Reading::of(clock);
+        let mut progress = self.progress.lock();
+        progress.record_wall(reading.wall_ns, reading.now);
+        progress.record(log_ns, reading.now);
     }
 
     /// Returns by how many nanoseconds the log time of a single node is ahead of its clock. Returns
@@ -149,10 +153,11 @@ impl ClockMonitor {
     /// Converts the timestamp of a request id to log time, in milliseconds since the Unix epoch.
     ///
     /// The two differ only while the log time of a single node is ahead of its clock. New requests
-    /// would then appear too old to be deduplicated. An id from before the jump is not converted,
-    /// because the jump may have evicted its record.
+    /// would then appear too old to be deduplicated. An id from before the clock was corrected is not
+    /// converted. Its record has the earlier time, so a retry would look new once that is evicted.
     pub fn to_log_time_ms(&self, issued_at_ms: u64, clock: &dyn Clock) -> u64 {
         let reading = Reading::of(clock);
+        self.progress.lock().record_wall(reading.wall_ns, reading.now);
         let Some(lead_ns) = self.lead_ns(reading) else { return issued_at_ms };
         let since_jump = self.progress.lock().since_jump(reading.now);
 
@@ -710,6 +715,14 @@ mod tests {
         assert_eq!(shift_s(9, 0), 0, "the jump may have evicted this id");
         assert_eq!(shift_s(15, 2 * HOUR_MS), 0, "this id has the time of the wrong clock");
         assert_eq!(monitor.to_log_time_ms(0, &at(22, 0)), 0, "an id without a timestamp");
+    }
+
+    #[test]
+    fn a_request_id_that_was_decided_before_the_correction_is_not_converted_for_its_retry() {
+        let monitor = term_after_jump().monitor;
+        let issued_at_ms = at(14, 0).1 / MS_NS;
+        assert_eq!(monitor.to_log_time_ms(issued_at_ms, &at(15, 2 * HOUR_MS)), issued_at_ms);
+        assert_eq!(monitor.to_log_time_ms(issued_at_ms, &at(22, 0)), issued_at_ms);
     }
 
     #[test]

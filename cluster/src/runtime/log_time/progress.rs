@@ -12,10 +12,10 @@ const SLEW_DIVISOR: u64 = 12;
 /// for this long without another one.
 const SETTLING: Duration = Duration::from_secs(3_600);
 
-/// A log time in nanoseconds since the Unix epoch, and the monotonic time at which it was observed.
+/// A time in nanoseconds since the Unix epoch, and the monotonic time at which it was observed.
 #[derive(Debug, Clone, Copy, Default)]
 struct Observation {
-    log_ns: u64,
+    time_ns: u64,
     at: Duration,
 }
 
@@ -24,9 +24,9 @@ impl Observation {
         now.saturating_sub(self.at).as_nanos() as u64
     }
 
-    /// Returns the log time at `now` if it has advanced with the monotonic clock.
+    /// Returns the time at `now` if it has advanced with the monotonic clock.
     fn extrapolated_ns(self, now: Duration) -> u64 {
-        self.log_ns.saturating_add(self.elapsed_ns(now))
+        self.time_ns.saturating_add(self.elapsed_ns(now))
     }
 }
 
@@ -34,7 +34,9 @@ impl Observation {
 #[derive(Debug, Default)]
 pub(super) struct LogProgress {
     latest: Observation,
-    /// When log time last advanced faster than the monotonic clock.
+    /// The latest reading of the wall clock.
+    wall: Observation,
+    /// When log time last jumped forward, or the wall clock was set back.
     jumped_at: Duration,
     /// Log time without the large jumps that have not settled yet.
     before_jump: Observation,
@@ -48,8 +50,21 @@ impl LogProgress {
             self.jumped_at = now;
         }
         if log_ns > self.continued_ns(now) {
-            self.latest = Observation { log_ns, at: now };
+            self.latest = Observation { time_ns: log_ns, at: now };
         }
+    }
+
+    /// Records a reading of the wall clock. If the clock has been set back, that happened after the
+    /// previous reading.
+    pub(super) fn record_wall(&mut self, wall_ns: u64, now: Duration) {
+        // Concurrent readings can arrive out of order.
+        if now < self.wall.at {
+            return;
+        }
+        if wall_ns.saturating_add(CLOCK_ERROR_NS_MAX) < self.wall.extrapolated_ns(now) {
+            self.jumped_at = self.jumped_at.max(self.wall.at);
+        }
+        self.wall = Observation { time_ns: wall_ns, at: now };
     }
 
     /// Records that a leader on this node is about to move log time from `from_ns` to `to_ns`.
@@ -58,7 +73,7 @@ impl LogProgress {
             return;
         }
         if now >= self.settles_at {
-            self.before_jump = Observation { log_ns: from_ns, at: now };
+            self.before_jump = Observation { time_ns: from_ns, at: now };
         }
         self.settles_at = now + SETTLING;
     }
@@ -68,7 +83,8 @@ impl LogProgress {
         self.latest.extrapolated_ns(now) - self.latest.elapsed_ns(now) / SLEW_DIVISOR
     }
 
-    /// Returns the time since the last jump, or since the node first read its log.
+    /// Returns the time since log time last jumped or the wall clock was set back, or else since the
+    /// node first read its log.
     pub(super) fn since_jump(&self, now: Duration) -> Duration {
         now.saturating_sub(self.jumped_at)
     }
