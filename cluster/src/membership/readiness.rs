@@ -18,6 +18,7 @@ use crate::auth::admin_keys;
 use crate::decide::replica::PartitionReplica;
 use crate::membership::Membership;
 use crate::membership::diagnosis::BACKUP_OUTAGE;
+use crate::rules::contact::admission_bound;
 use crate::runtime::backup_state::CATALOG_CHECK;
 use crate::runtime::bootstrap::Refusal;
 
@@ -153,6 +154,15 @@ impl Membership {
 
     /// Fails if this node is isolated, or if it has just started and an election is about to finish.
     fn check_leaders(&self) -> Result<String, String> {
+        // A replica remembers its last leader, and an extended revocation bound keeps the check of the
+        // control group passing. Neither shows that the node is cut off.
+        let silence = self.rules.contact.silent_for(self.env.clock.now());
+        if silence.is_some_and(|silence| silence >= admission_bound())
+            && !self.topology.partitions().any(|group| self.reaches_quorum(group))
+        {
+            return Err("this node cannot reach a quorum of any partition".to_owned());
+        }
+
         let partitions = self.settled_partitions();
         let leaderless: Vec<_> = partitions.iter().filter(|replica| !replica.has_leader()).collect();
         let Some(first) = leaderless.first() else { return Ok("every partition on this node has a leader".to_owned()) };
