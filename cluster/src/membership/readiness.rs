@@ -113,10 +113,12 @@ impl Membership {
         format!("this node has no bootstrap record yet, and {advice}{}", self.seeds.describe_failures())
     }
 
-    /// Compares this node's clock with the clocks of the control group's voters.
+    /// Compares this node's clock with the clocks of the control group's voters. A difference from log
+    /// time affects every node, so it is only described.
     fn check_clock(&self) -> Result<String, String> {
         self.context.check_clock().map_err(|problem| problem.detail)?;
-        Ok("no majority of the voters disagrees".to_owned())
+        let warning = self.clock_monitor.warning(&*self.env.clock);
+        Ok(warning.unwrap_or_else(|| "no majority of the voters disagrees".to_owned()))
     }
 
     fn settled_partitions(&self) -> Vec<Arc<PartitionReplica>> {
