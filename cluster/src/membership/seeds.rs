@@ -70,7 +70,9 @@ impl GreetingRequestV1 {
     pub(crate) fn handle(self, membership: &Membership, from: NodeId) -> GreetingResponseV1 {
         let cluster_id = membership.cluster_id.get().copied();
         let mut response = GreetingResponseV1 { cluster_id, proof: None, addresses: Vec::new() };
-        if is_foreign(membership, self.cluster_id) {
+        // A new node has not pinned its own key. An attacker with the CA could greet it under its own id, and
+        // would get the very proof that it expects from others.
+        if from == membership.options.node || is_foreign(membership, self.cluster_id) {
             return response;
         }
 
