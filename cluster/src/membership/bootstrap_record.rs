@@ -9,7 +9,7 @@ use futures::future::{join_all, join3};
 use nethical_protocol::ids::NodeId;
 
 use crate::membership::messages::{BootstrapRequestV1, BootstrapResponseV1};
-use crate::membership::{Membership, first_homes};
+use crate::membership::{Membership, first_homes, removal};
 use crate::replicas::leaders::known_peers;
 use crate::runtime::bootstrap::{self, BootstrapRecordV1, Refusal};
 
@@ -103,7 +103,7 @@ async fn store_cluster_id(membership: &Membership) {
 /// returns the record from the restored backup, or a new record with a random cluster id.
 async fn find_bootstrap(membership: &Membership) -> Result<Option<BootstrapResponseV1>, Refusal> {
     if let Some(known) = ask_bootstrap(membership).await {
-        return Ok(Some(known));
+        return Ok(has_own_topology(membership, &known.record).await.then_some(known));
     }
     let Some(members) = first_homes::pending_members(membership) else { return Ok(None) };
     let created = |record| BootstrapResponseV1 { record, is_new_cluster: true };
@@ -115,6 +115,19 @@ async fn find_bootstrap(membership: &Membership) -> Result<Option<BootstrapRespo
     let mut cluster_id = [0; 32];
     membership.env.scope.fill(&mut cluster_id);
     Ok(Some(created(BootstrapRecordV1::of(&membership.options, topology, cluster_id))))
+}
+
+/// Fetches the topology for a node that joined after the bootstrap, and returns `false` if that failed.
+///
+/// Such a node must not use the topology in the record. It would trust the initial members at their first
+/// addresses, although one of them may have been removed because it was compromised.
+async fn has_own_topology(membership: &Membership, record: &BootstrapRecordV1) -> bool {
+    // Peers send their topology only to a node with the cluster id, which a node receives when it joins.
+    if record.topology.member(membership.options.node).is_some() || membership.cluster_id.get().is_none() {
+        return true;
+    }
+    removal::poll(membership, &membership.topology.now()).await;
+    membership.topology.now().epoch > record.topology.epoch
 }
 
 /// Asks all peers for the record. Prefers the response of a peer whose cluster is already running.

@@ -58,13 +58,18 @@ pub async fn run(membership: Arc<Membership>) {
             continue;
         }
         nethical_env::pass(&*clock, "topology.poll").await;
-        let peers = known_peers(&membership.replicas);
-        let request = TopologyRequestV1::of(&topology);
-        let answers = join_all(peers.iter().map(|peer| membership.rpc.call(*peer, &request, ROUND))).await;
-        for response in answers.into_iter().filter_map(|answer| answer.ok().flatten().flatten()) {
-            sometimes!(response.has_left(own), "a node was notified of its removal");
-            membership.topology.learn(&response);
-        }
+        poll(&membership, &topology).await;
+    }
+}
+
+/// Asks all peers once for a topology that is newer than `known`, and adopts the newest one.
+pub(super) async fn poll(membership: &Membership, known: &Topology) {
+    let peers = known_peers(&membership.replicas);
+    let request = TopologyRequestV1::of(known);
+    let answers = join_all(peers.iter().map(|peer| membership.rpc.call(*peer, &request, ROUND))).await;
+    for response in answers.into_iter().filter_map(|answer| answer.ok().flatten().flatten()) {
+        sometimes!(response.has_left(membership.options.node), "a node was notified of its removal");
+        membership.topology.learn(&response);
     }
 }
 
