@@ -3,8 +3,8 @@
 //!
 //! The creator proceeds only if every initial member responds, has the
 //! [permission](crate::runtime::initial_members) to create the cluster, and has no cluster id. No seed may
-//! have a cluster id either. Unused copies of the initial members' directories therefore do not create the
-//! cluster again while one of the seeds belongs to it.
+//! have a cluster id or another CA either. Neither unused copies of the initial members' directories nor a
+//! second `nethical init` therefore create the cluster again while one of the seeds belongs to it.
 //!
 //! Each initial member knows only the settings for its own region's home, and its own round-trip
 //! times. The creator collects both from all members before any partition is created. This ensures

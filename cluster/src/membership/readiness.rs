@@ -101,6 +101,11 @@ impl Membership {
                 "node {} is unreachable: all initial nodes must be running when a cluster first starts",
                 absent.node
             ),
+            (Some(_), None) if !super::seeds::foreign_seeds(self).is_empty() => {
+                "it creates no cluster while a seed belongs to another one. Correct join.address, or empty this \
+                 node's data directory and start it with a join token for that cluster"
+                    .to_owned()
+            }
             (Some(_), None) => {
                 "the cluster is created once every initial node runs with its data directory from `nethical init`"
                     .to_owned()

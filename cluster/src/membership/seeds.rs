@@ -119,8 +119,8 @@ fn is_needed(membership: &Membership) -> bool {
     is_missing_nodes || lacks_seed(membership) || !foreign_seeds(membership).is_empty()
 }
 
-/// Greets the seeds and the unreachable members once. Returns `true` if a seed other than this node has this
-/// node's CA and a cluster id.
+/// Greets the seeds and the unreachable members once. Returns `true` if a seed other than this node has a
+/// cluster id or another CA.
 pub(super) async fn greet_all(membership: &Membership) -> bool {
     let options = &membership.options;
     let topology = membership.topology.now();
@@ -177,7 +177,7 @@ pub(super) async fn greet_all(membership: &Membership) -> bool {
 struct Outcome {
     /// The other nodes whose responses were accepted.
     nodes: Vec<NodeId>,
-    /// Whether another node responded with a cluster id.
+    /// Whether another node responded with a cluster id, or has another CA.
     has_cluster: bool,
     /// The last reason why a response was missing or was not accepted.
     failure: Option<GreetingError>,
@@ -198,6 +198,7 @@ async fn greet(membership: &Membership, address: &str) -> Outcome {
             Ok((node, _)) if node == own => continue,
             Ok(greeted) => greeted,
             Err(error) => {
+                outcome.has_cluster |= error == GreetingError::Foreign;
                 outcome.failure = Some(error);
                 continue;
             }
@@ -279,7 +280,8 @@ fn lacks_seed(membership: &Membership) -> bool {
     peers.peek().is_some() && !peers.any(|peer| findings.nodes.contains(&peer.node))
 }
 
-fn foreign_seeds(membership: &Membership) -> Vec<String> {
+/// Returns the seeds that belonged to another cluster in the latest round.
+pub(super) fn foreign_seeds(membership: &Membership) -> Vec<String> {
     let findings = membership.seeds.findings.lock();
     let foreign = findings.failures.iter().filter(|(_, why)| **why == GreetingError::Foreign);
     foreign.map(|(seed, _)| seed.clone()).collect()

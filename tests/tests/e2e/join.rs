@@ -47,6 +47,14 @@ fn an_empty_node_with_seeds_creates_a_cluster_only_through_init() {
     assert!(code == 3 && printed.contains("already belongs to a cluster, so nothing was changed"), "{printed}");
     assert!(!machines.path("n2").exists());
 
+    // The command cannot see a cluster that is down, so the node has to check again.
+    let late_host = Machines::new_host();
+    let late = format!("{own} {}", node_variables("n3", &late_host));
+    assert_eq!(init(&machines, &format!("-u NETHICAL_JOIN_ADDRESS {late}")).0, 0);
+    machines.start_with("n3", &late);
+    let readiness = format!("curl -s --noproxy '*' '{}/readyz?verbose'", endpoint(&late_host));
+    machines.until(&readiness, "it creates no cluster while a seed belongs to another one");
+
     // Copies of the node's files are a complete configuration.
     machines.ok("mkdir safe && cp n1/node.toml n1/keyring n1/kek safe && nethical config check safe/node.toml");
 }
