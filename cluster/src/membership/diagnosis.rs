@@ -173,7 +173,23 @@ impl<'a> Triage<'a> {
                  will not return, destroy its disk and run `nethical node forget {id}`"
             )
         });
-        let remedy = self.missing().next().map(|_| UNREACHABLE_REMEDY.to_owned());
+        let leaving = self.gone.iter().filter(|node| node.state == MemberState::Leaving && !node.presumed_dead);
+        let leaving = leaving.map(|NodeStatus { id, .. }| {
+            format!(
+                "node {id} cannot finish leaving while it is unreachable; if it will not return, destroy its disk and \
+                 run `nethical node forget {id}`"
+            )
+        });
+        let remedy = self.missing().next().map(|NodeStatus { id, .. }| {
+            // Members cannot be added or removed without the control group.
+            if self.lacks_control_quorum() {
+                return UNREACHABLE_REMEDY.to_owned();
+            }
+            format!(
+                "{UNREACHABLE_REMEDY}; if node {id} has lost its host or disk, add a node with a join token, and then \
+                 run `nethical node forget {id}`"
+            )
+        });
         let unready = self.unready.iter().map(|node| format!("node {} is reachable but not ready", node.id));
         let state = |node: &&NodeStatus| node.answers() && node.state != MemberState::Up;
         let states = self.status.nodes.iter().filter(state);
@@ -187,6 +203,7 @@ impl<'a> Triage<'a> {
             "a cluster-wide hold blocks all agents; review its reason, then run `nethical hold lift --all`".to_owned()
         });
         gone.chain(silent)
+            .chain(leaving)
             .chain(remedy)
             .chain(self.failures.iter().map(|failure| format!("{}: {}", failure.cause, failure.advice)))
             .chain(held)

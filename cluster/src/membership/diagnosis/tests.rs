@@ -77,10 +77,11 @@ fn a_cluster_of_three_tolerates_one_unreachable_node() {
     let details = expect(&cluster(3, 12, &[3]), expected, Some("on n3.example.org: pgrep -a nethical"), Degraded);
     let node = "node 3 (eu-west-1, n3.example.org:8000) is unreachable from node 1: no node has reached it since \
         2026-12-23T04:26:40Z";
-    assert_eq!(
-        details,
-        [node, UNREACHABLE_REMEDY, "13 of 13 partitions are under-replicated (worst: 2 of 3 replicas)"]
+    let remedy = format!(
+        "{UNREACHABLE_REMEDY}; if node 3 has lost its host or disk, add a node with a join token, and then run \
+         `nethical node forget 3`"
     );
+    assert_eq!(details, [node, remedy.as_str(), "13 of 13 partitions are under-replicated (worst: 2 of 3 replicas)"]);
 }
 
 #[test]
@@ -88,7 +89,7 @@ fn losing_two_of_three_nodes_makes_all_partitions_unavailable() {
     let expected = "2 of 3 nodes are unreachable: no decisions can be made, so all agents must wait";
     let next = "on n2.example.org, n3.example.org: pgrep -a nethical";
     let details = expect(&cluster(3, 2, &[2, 3]), expected, Some(next), Unavailable);
-    assert_eq!(details[3], "partitions 1 2 3: no leader");
+    assert_eq!(details[2..4], [UNREACHABLE_REMEDY, "partitions 1 2 3: no leader"]);
 }
 
 #[test]
@@ -210,7 +211,8 @@ fn restarting_is_not_suggested_for_a_dead_node_that_is_leaving() {
     let expected =
         "1 of 4 nodes is unreachable: all agents are being governed, but if one more node fails, agents must wait";
     let details = expect(&status, expected, Some("nethical node list"), Degraded);
-    assert!(!details.contains(&UNREACHABLE_REMEDY.to_owned()), "{details:?}");
+    assert!(!details.concat().contains(UNREACHABLE_REMEDY), "{details:?}");
+    assert!(details[1].ends_with("run `nethical node forget 4`"), "{details:?}");
 }
 
 #[test]
