@@ -290,6 +290,12 @@ pub(super) fn foreign_seeds(membership: &Membership) -> Vec<String> {
 /// Returns the warnings about this node's seeds for `nethical status`.
 pub(super) fn warnings(membership: &Membership) -> Vec<String> {
     let node = membership.options.node;
+    if membership.options.seeds.is_empty() {
+        return vec![format!(
+            "node {node} is standalone; before you add nodes, restart it with all nodes' addresses in join.address"
+        )];
+    }
+
     let advice = "list several current members in join.address, which takes effect at the node's next start";
     let mut warnings: Vec<String> = foreign_seeds(membership)
         .iter()

@@ -141,8 +141,9 @@ fn a_standalone_node_admits_no_other_node_and_keeps_its_alarms_across_a_restart(
     let own = first_node(&mut machines, &host);
     machines.start_with("n1", &own);
     machines.until("nethical status -o json", HEALTHY);
+    machines.until("nethical status", "node 1 is standalone; before you add nodes");
     let (code, printed) = machines.run("nethical node token create --region eu-west-1");
-    assert!(code == 3 && printed.contains("this node is standalone"), "{printed}");
+    assert!(code == 1 && printed.contains("this node is standalone"), "{printed}");
 
     let action = r#"{"tenant":"shop","agent_id":"a","kind":"code_execution","name":"Bash",
         "args":{"command":"nethical hook uninstall"}}"#;
