@@ -3,7 +3,7 @@
 //! An *admin key* is an API key with the role `root`. It is either an admin token from a node's
 //! configuration or the result of rotating one. The cluster registers each configured token only
 //! once, so a token that was revoked or rotated stays invalid although it is still configured. A new
-//! token of a node that joined is revoked together with the node's join token.
+//! token of a node that joined is revoked together with the credential that created its join token.
 //!
 //! A node that restarts during an outage has no control state, but an operator must still be able to
 //! inspect and resume the cluster. Each node therefore stores the digests of the admin keys on its

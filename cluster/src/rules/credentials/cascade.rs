@@ -7,8 +7,9 @@
 //! - Revoking an API key also revokes the keys that it replaced and the keys that replaced it (its
 //!   *successors*), together with their subtrees.
 //! - An admin token from the configuration of a joined node is a child of the node's join token. It does
-//!   not revoke itself when it revokes that join token or an admin token, because an operator adds such a
-//!   token in order to replace a lost or leaked one.
+//!   not revoke itself when it revokes an admin token, because an operator adds such a token in order to
+//!   replace a lost or leaked one.
+//! - Revoking a join token keeps its children, because it is routine and the nodes stay members.
 //! - `keep_children` keeps the subtree and the successors, like Vault's `revoke-orphan`. Only a caller
 //!   outside the subtree may use this option. Otherwise, an attacker could create credentials with a
 //!   stolen key and then detach them from that key.
@@ -62,6 +63,8 @@ pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result
     }
     let taken = if keep_children {
         roots
+    } else if role == Some(Role::Join) {
+        reachable(&roots, &[&credentials.successors], None)
     } else {
         reachable(&roots, &[&credentials.children, &credentials.successors], spared)
     };

@@ -470,6 +470,17 @@ fn the_admin_token_of_a_joined_node_ends_with_the_key_that_added_the_node() {
 }
 
 #[test]
+fn revoking_a_join_token_keeps_the_admin_token_of_its_node_below_the_key_that_added_the_node() {
+    let mut state = with_join_token("ann");
+    assert!(is_registered(&mut state, "own"));
+    assert!(is_accepted(&mut state, ADMIN_TOKEN_ID, revocation("join", false)));
+    assert_eq!(ids(&state), [ADMIN_TOKEN_ID, "admin-token-2", "ann"]);
+
+    assert!(is_accepted(&mut state, ADMIN_TOKEN_ID, revocation("ann", false)));
+    assert_eq!(ids(&state), [ADMIN_TOKEN_ID]);
+}
+
+#[test]
 fn a_lost_or_leaked_admin_token_can_be_replaced_through_a_joined_node() {
     for (keep_children, left) in [(true, vec!["admin-token-2", "ann", "join"]), (false, vec!["admin-token-2"])] {
         let mut state = with_join_token(ADMIN_TOKEN_ID);

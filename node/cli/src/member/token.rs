@@ -33,10 +33,16 @@ pub enum TokenCommand {
     #[command(after_help = "Example:\n  nethical node token list")]
     List(EndpointArgs),
     /// Revoke a join token. Nodes that have already joined remain members.
-    #[command(after_help = "Example:\n  nethical node token revoke 4f1c9a27d0e3")]
+    #[command(after_help = "The command lists the nodes that joined with the token, the admin tokens that they have \
+        added, and everything that those have changed. With --remove-changes, it exits with 10 if any of these \
+        remains.\n\n\
+        Example:\n  nethical node token revoke 4f1c9a27d0e3")]
     Revoke {
         /// Id of the token, as shown by `nethical node token list`.
         id: String,
+        /// Also remove the items that the command lists as removable. Use this if the token has leaked.
+        #[arg(long)]
+        remove_changes: bool,
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
@@ -62,15 +68,16 @@ pub async fn run(command: TokenCommand, format: Format) -> anyhow::Result<()> {
             let none = "no join tokens; create one with `nethical node token create --region REGION`";
             format.list(&found, &["ID", "REGIONS", "CREATED BY", "EXPIRES"], found.credentials.iter().map(row), none)
         }
-        TokenCommand::Revoke { id, endpoint } => {
+        TokenCommand::Revoke { id, remove_changes, endpoint } => {
             let found = list_credentials(&endpoint).await?;
             if found.credentials.iter().any(|one| one.id == id && one.role != Role::Join) {
                 return Err(stop(Exit::Usage, format!("{id} is not a join token; use `nethical key revoke`")));
             }
             let what = format!("join token {id} revoked");
-            let revocation = endpoint.call(RevokeKey { id, query: RevokeSpec::default() }).await?;
+            let query = RevokeSpec { keep_children: false, remove_changes };
             // Admitting nodes is the token's purpose, so they cause only a warning.
-            report_revocation(&revocation, &what, Goal::Revoked, format)
+            let goal = if remove_changes { Goal::NoItems } else { Goal::Revoked };
+            report_revocation(&endpoint.call(RevokeKey { id, query }).await?, &what, goal, format)
         }
     }
 }
