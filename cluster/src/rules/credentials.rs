@@ -17,6 +17,7 @@ use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{CREDENTIAL_AGENTS_MAX, CREDENTIALS_PER_TENANT_MAX, KEY_OVERLAP_S_MAX, NAME_BYTES_MAX};
 use nethical_protocol::topology::home::check_place_name;
 
+use super::authors::Item;
 use super::table::{Index, Table, Tombstones};
 use super::{ChangeV1, ControlCommandV1, ControlState, EventV1, RevisedEventV1, check_name, invalid};
 use crate::runtime::cbor::encoded_bytes;
@@ -366,7 +367,8 @@ pub(super) fn put(
 /// token thus descends from the join token, and is revoked with the credential that created that.
 ///
 /// # Errors
-/// Returns `forbidden` if that credential has already been revoked.
+/// Returns `forbidden` if that credential has already been revoked, unless the same is true for every
+/// member. The cluster would otherwise have no way to recover from a lost admin token.
 pub(super) fn add_admin_token(
     state: &ControlState,
     by: &Author,
@@ -377,9 +379,10 @@ pub(super) fn add_admin_token(
         return Ok(None);
     }
 
-    let is_skipped = |id: &str| held.revoked(id).is_some_and(|revoked| is_ancestor_of_any_node(revoked.role));
-    let parent = state.authors().ancestry(&by.credential).find(|id| !is_skipped(id)).unwrap_or_default();
-    check_not_revoked(state, parent)?;
+    let parent = admin_token_parent(state, by);
+    if !are_all_members_orphaned(state) {
+        check_not_revoked(state, parent)?;
+    }
 
     let credential = Credential {
         id: admin_token_id(held.admin_tokens.len()),
@@ -396,6 +399,22 @@ pub(super) fn add_admin_token(
         lineage: Lineage { parent: parent.to_owned(), ..Lineage::default() },
     };
     Ok(Some(EventV1::Credential { credential, replaces: None }))
+}
+
+/// Returns the parent of an admin token from a node whose author is `by`.
+fn admin_token_parent<'a>(state: &'a ControlState, by: &'a Author) -> &'a str {
+    let held = state.credentials();
+    let is_skipped = |id: &str| held.revoked(id).is_some_and(|revoked| is_ancestor_of_any_node(revoked.role));
+    state.authors().ancestry(&by.credential).find(|id| !is_skipped(id)).unwrap_or_default()
+}
+
+/// Returns `true` if every member was added with a credential that has since been revoked.
+fn are_all_members_orphaned(state: &ControlState) -> bool {
+    let Some(topology) = state.topology() else { return false };
+    topology.active().all(|member| {
+        let author = state.authors().of(&Item::Node(member.node));
+        check_not_revoked(state, admin_token_parent(state, &author)).is_err()
+    })
 }
 
 /// Returns `true` for the roles that trusted nodes descend from too, and that are revoked routinely: a

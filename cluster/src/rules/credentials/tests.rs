@@ -1,11 +1,14 @@
 //! Tests the validation, expiry, rotation and revocation of credentials.
 
 use nethical_protocol::control::{IssuerSpec, TenantSpec};
-use nethical_protocol::ids::ControlRevision;
+use nethical_protocol::ids::{ControlRevision, NodeId};
+use nethical_protocol::ring::RingNode;
+use nethical_protocol::topology::{Change, Member, MemberState, Topology};
 
 use super::super::ChangeResult;
 use super::*;
 use crate::rules::signing_keys::EventPosition;
+use crate::rules::topology::TopologyChangeV1;
 
 const KEY: &str = "nth_a1_00ff";
 
@@ -489,6 +492,22 @@ fn a_lost_or_leaked_admin_token_can_be_replaced_through_a_joined_node() {
         assert_eq!(ids(&state), left);
         assert!(is_registered(&mut state, "third"));
     }
+}
+
+#[test]
+fn a_lost_admin_token_can_be_replaced_after_the_key_that_added_all_members_was_revoked() {
+    let mut state = with_join_token("ann");
+    let location = |node| RingNode::in_region(NodeId(node), "eu-west-1");
+    let bootstrapped = Some(Topology::initial(&[location(1)], 1));
+    let change = Change::Admitted(Member::new(&location(2), MemberState::Up));
+    state.push(EventV1::Topology(TopologyChangeV1 { bootstrapped, change }), &Author::cluster_wide("join"));
+    assert!(is_accepted(&mut state, "ann", revocation("join", false)));
+    assert!(is_accepted(&mut state, ADMIN_TOKEN_ID, revocation("ann", true)));
+    assert!(!is_registered(&mut state, "second"), "node 1 can register a token");
+
+    let change = Change::Became { node: NodeId(1), state: MemberState::Left };
+    state.push(EventV1::Topology(TopologyChangeV1 { bootstrapped: None, change }), &Author::cluster());
+    assert!(is_registered(&mut state, "second"));
 }
 
 #[test]
