@@ -195,7 +195,13 @@ impl Authors {
         let revision = revised.revision;
         let cluster_bundle = |digest: &BundleDigest| Item::Bundle(String::new(), *digest);
         match &revised.event {
-            EventV1::Tenant { spec, .. } => self.set(Item::Tenant(spec.tenant.clone()), revised),
+            EventV1::Tenant { spec, .. } => {
+                let item = Item::Tenant(spec.tenant.clone());
+                // The cluster may complete a caller's change, for example by activating a pending home.
+                if !revised.by.credential.is_empty() || self.get(&item).is_none() {
+                    self.set(item, revised);
+                }
+            }
             EventV1::TenantEnded(ended) => self.forget(&Item::Tenant(ended.tenant.clone())),
             EventV1::Limit { spec, .. } => self.set(Item::Limit(spec.tenant.clone(), spec.id.clone()), revised),
             EventV1::LimitRemoved { tenant, id, .. } => self.forget(&Item::Limit(tenant.clone(), id.clone())),

@@ -129,6 +129,13 @@ fn the_cluster_hands_a_policy_back_by_activating_the_tenants_bundle() {
 }
 
 #[test]
+fn a_tenants_settings_keep_their_author_when_the_cluster_completes_a_change() {
+    let mut state = with_tenant();
+    state.push(EventV1::Tenant { spec: TenantSpec::named("bank"), wrapped_key: vec![1] }, &Author::cluster());
+    assert_eq!(state.authors().of(&Item::Tenant("bank".into())), cluster_admin());
+}
+
+#[test]
 fn a_deleted_tenant_leaves_no_authors() {
     let mut state = with_tenant();
     let hold = HoldSpec::new(HoldScope::Tenant { tenant: "bank".into() });
