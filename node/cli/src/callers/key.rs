@@ -48,8 +48,9 @@ pub enum KeyCommand {
     /// Revoke an API key and all credentials that were created with it.
     #[command(
         after_help = "Revocation cascades: if key A was used to create or rotate key B, and B to create key C, then \
-        revoking A also revokes B and C. The command lists the revoked keys. Once the whole cluster has confirmed the \
-        revocation, no node accepts any of them.\n\n\
+        revoking A also revokes B and C. If A was rotated, the new key is revoked too, unless you pass \
+        --keep-children. The command lists the revoked keys. Once the whole cluster has confirmed the revocation, no \
+        node accepts any of them.\n\n\
         It also lists everything else that these keys have changed. Review that list, and then repeat the command with \
         --remove-changes.\n\n\
         Exits with 4 if a node has not confirmed the revocation, and so may still accept a revoked API key. Exits \

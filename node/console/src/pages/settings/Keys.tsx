@@ -262,8 +262,11 @@ function RevokeButton({ of: { id, name }, among }: { of: Key; among: Key[] }) {
       change={revoke}
     >
       <p>
-        This key will stop working immediately and permanently. Keys that were created with it or with a key that it
-        replaced, directly or indirectly, will also be revoked{children.length > 0 ? ". These include:" : "."}
+        This key will stop working immediately and permanently. If it was rotated, the new key will also be revoked.
+      </p>
+      <p>
+        Keys that were created with it or with a key that it replaced, directly or indirectly, will be revoked too
+        {children.length > 0 ? ". These include:" : "."}
       </p>
       {children.length > 0 && <KeyNames keys={children} />}
       {revokesOwnKey ? (
