@@ -304,7 +304,7 @@ function Grants({ grants, isNew }: { grants: Grant[]; isNew: boolean }) {
 function GrantFields({ at, grant }: { at: number; grant: Grant | undefined }) {
   const [role, setRole] = useState<string>(grant ? (grant.role ?? "") : "auditor");
   const requestsDecisions = role === "agent" || role === "gateway";
-  const approves = role === "approver" || role === "operator" || role === "tenant_admin";
+  const approves = role === "approver" || role === "operator" || role === "tenant_admin" || role === "cluster_admin";
   const isRoleUnchanged = role === grant?.role;
   return (
     <>

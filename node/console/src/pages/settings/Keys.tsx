@@ -171,7 +171,7 @@ function KeyFields() {
           hint={`Comma-separated names. Use * as a wildcard.${role === "gateway" ? " Leave empty for all." : ""}`}
         />
       )}
-      {(role === "approver" || role === "operator" || role === "tenant_admin") && (
+      {(role === "approver" || role === "operator" || role === "tenant_admin" || role === "cluster_admin") && (
         <Input
           label="Approver groups"
           name="groups"
