@@ -8,6 +8,7 @@
 
 use reqwest::Method;
 
+use nethical_audit::cluster::ClusterLeaf;
 use nethical_audit::publish::{Resource, unbundle};
 use nethical_audit::tree::{Frontier, TILE_LEAVES, leaf_hash};
 use nethical_audit::verify::cluster::Claims;
@@ -92,7 +93,7 @@ async fn read(
             )));
         };
         for leaf in leaves {
-            if let Err(reason) = reading.claims.add(cluster, leaf, &keys.all, &keys.generations) {
+            if let Err(reason) = add_claim(&mut reading.claims, cluster, leaf, keys) {
                 return Ok(Some(reason));
             }
             reading.tree.append(leaf_hash(leaf));
@@ -104,4 +105,37 @@ async fn read(
         were altered"
             .to_owned()
     }))
+}
+
+/// Verifies the next leaf and adds it to `claims`. The keys are derived for the leaf's own log, because a
+/// node lists no key for a partition that was lost or deleted.
+fn add_claim(claims: &mut Claims, cluster: &str, leaf: &[u8], keys: &LogKeys) -> Result<(), String> {
+    let origin = ClusterLeaf::decode(cluster, leaf).map_err(|error| error.to_string())?.checkpoint.origin;
+    let derived = keys.generations.keys(&origin);
+    claims.add(cluster, leaf, if derived.is_empty() { &keys.all } else { &derived }, &keys.generations)
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_audit::checkpoint::Checkpoint;
+    use nethical_audit::note::Signer;
+    use nethical_audit::signing_keys::{Generation, Generations};
+
+    use super::*;
+
+    #[test]
+    fn the_checkpoint_of_a_removed_partition_is_verified_with_the_cluster_key() {
+        let signer = |origin: &str, seed: u8| Signer::from_seed(origin, &[seed; 32]).expect("a good name");
+        let listed = signer("demo/p/2/1", 9).verifier_key();
+        let first =
+            Generation { number: 1, public: *listed.public(), since_leaf: 0, until_leaf: None, endorsement: None };
+        let keys = LogKeys { all: vec![listed], in_force: Vec::new(), generations: Generations(vec![first]) };
+        let checkpoint = Checkpoint { origin: "demo/p/3/1".into(), size: 5, root: [1; 32] };
+        let add = |seed: u8| {
+            let leaf = checkpoint.sign(&signer("demo/p/3/1", seed));
+            add_claim(&mut Claims::default(), "demo", leaf.as_bytes(), &keys)
+        };
+        assert_eq!(add(9), Ok(()));
+        assert!(add(8).is_err(), "signed with another key");
+    }
 }
