@@ -426,7 +426,10 @@ fn print(report: &VerifyReport) -> anyhow::Result<()> {
     }
     if !report.absent_partitions.is_empty() {
         let absent = &report.absent_partitions;
-        output::print_line(&format!("partitions {absent:?} are in the cluster log, but were not found here"))?;
+        output::print_line(&format!(
+            "partitions {absent:?} are in the cluster log, but were not found here and are not verified; check that \
+             they were lost or deleted, or that other nodes store them"
+        ))?;
     }
 
     let missing = &report.missing_partitions;

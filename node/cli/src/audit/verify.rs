@@ -51,12 +51,6 @@ pub async fn verify(admin: &Admin, only: &[u32], trusted: &[VerifierKey]) -> any
     // First read the cluster log, which contains checkpoints of the partition logs. Logs only grow,
     // so a partition log that is read afterwards contains every leaf that those checkpoints cover.
     let claims = cluster_log::verify(admin, &keys.cluster, &log_keys, &mut report).await?;
-    if only.is_empty() {
-        let removed: BTreeSet<u32> = claims.logs().map(|id| id.group.0).filter(|id| !groups.contains(id)).collect();
-        for group in removed {
-            crate::output::remark(&format!("partition {group} is not verified, because it was lost or deleted"));
-        }
-    }
     let mut retries = Retries::default();
     for group in groups {
         let mut log = Log::new(group);
