@@ -252,11 +252,19 @@ async fn continue_page(
 
     let page = read_page(reader, paging, groups, &barrier).await?;
     gaps.add(&page.gaps);
+    Ok(without_new_barrier(page, *ascending))
+}
+
+/// Returns `page` unless it may be the last one, and must therefore be read again behind a new barrier.
+fn without_new_barrier(page: Page, ascending: bool) -> Option<Page> {
     if page.gaps.is_empty() {
-        return Ok((page.more || !*ascending).then_some(page));
+        return (page.more || !ascending).then_some(page);
     }
-    // Leave it to the next page to confirm that the other groups have ended.
-    Ok((!page.entries.is_empty()).then_some(Page { more: true, ..page }))
+    // A second read would leave out the groups that failed. If they have entries on this page, the next
+    // page confirms the end instead.
+    let has_partial_group = page.entries.iter().any(|entry| page.gaps.contains(entry.decision_id.log.group));
+    let has_progress = page.more && !page.entries.is_empty();
+    (has_partial_group || has_progress).then_some(Page { more: true, ..page })
 }
 
 /// Reads a page from the groups that have passed `barrier` and are not in `gaps`. The groups that fail
@@ -589,5 +597,23 @@ async fn here(reader: &AuditReader, request: &SearchRequestV1) -> Option<SearchR
 impl SearchRequestV1 {
     pub(crate) async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> Option<SearchResult> {
         here(&reader, &self).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_entries_of_other_groups_do_not_prolong_a_query_with_a_missing_group() {
+        let is_continued = |id: &str, more: bool| {
+            let entry = format!(r#"{{"decision_id":"{id}","kind":"control","at_ns":1,"leaf_hash":"00","details":{{}}}}"#);
+            let entries = vec![serde_json::from_str(&entry).expect("an entry")];
+            let gaps = Gaps { unreadable: vec![GroupId(3)], ..Gaps::default() };
+            without_new_barrier(Page { entries, more, gaps, ..Page::default() }, true).is_some()
+        };
+        assert!(!is_continued("2.1.7", false));
+        assert!(is_continued("2.1.7", true));
+        assert!(is_continued("3.1.7", false), "the entries before the unreadable one are returned");
     }
 }
