@@ -88,9 +88,10 @@ impl Barrier {
 /// The size includes lost records. Data residency does not restrict this request.
 ///
 /// # Errors
-/// Returns `not-found` for an unknown partition, `no-quorum` if it has no reachable leader, and the
-/// error of [`await_revision`].
+/// Returns `partition-lost` for a lost partition, `not-found` for an unknown one, `no-quorum` if it has no
+/// reachable leader, and the error of [`await_revision`].
 pub async fn committed_size(replicas: &Arc<LocalReplicas>, group: GroupId) -> Result<u64, Problem> {
+    replicas.topology.now().check_not_lost(group)?;
     if !replicas.topology.has_partition(group) {
         return Err(not_found("partition", group));
     }

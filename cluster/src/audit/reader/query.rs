@@ -492,7 +492,10 @@ fn reach_of(reader: &AuditReader, query: &EntryQuery) -> Result<VisiblePartition
             reader.replicas.residency().check_partition(group)?;
             Ok(VisiblePartitions { partitions: vec![group], ..VisiblePartitions::default() })
         }
-        Some(group) => Err(malformed(format!("there is no partition {group}"))),
+        Some(group) => {
+            reader.topology.now().check_not_lost(group)?;
+            Err(malformed(format!("there is no partition {group}")))
+        }
     }
 }
 
@@ -607,7 +610,8 @@ mod tests {
     #[test]
     fn new_entries_of_other_groups_do_not_prolong_a_query_with_a_missing_group() {
         let is_continued = |id: &str, more: bool| {
-            let entry = format!(r#"{{"decision_id":"{id}","kind":"control","at_ns":1,"leaf_hash":"00","details":{{}}}}"#);
+            let entry =
+                format!(r#"{{"decision_id":"{id}","kind":"control","at_ns":1,"leaf_hash":"00","details":{{}}}}"#);
             let entries = vec![serde_json::from_str(&entry).expect("an entry")];
             let gaps = Gaps { unreadable: vec![GroupId(3)], ..Gaps::default() };
             without_new_barrier(Page { entries, more, gaps, ..Page::default() }, true).is_some()
