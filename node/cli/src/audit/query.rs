@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use indicatif::ProgressBar;
@@ -24,6 +25,8 @@ use crate::when::TimeArg;
 const ALL_MAX: usize = 100_000;
 /// Maximum number of entries per page.
 const PAGE_MAX: usize = 1_000;
+/// An incomplete page that takes this long has probably waited for a timeout.
+const SLOW_PAGE: Duration = Duration::from_secs(1);
 
 /// Command-line filters that select audit entries.
 #[derive(Debug, Clone, Args)]
@@ -189,6 +192,8 @@ pub struct Pages {
     query: EntryQuery,
     /// The retries since the last complete page.
     retries: Retries,
+    /// Whether the latest page has moved the cursor without waiting for a timeout.
+    is_advancing: bool,
 }
 
 impl Pages {
@@ -200,7 +205,7 @@ impl Pages {
 
     /// Creates a pager that starts with the page that `query` requests.
     pub fn of(admin: Admin, query: EntryQuery) -> Self {
-        Self { admin, query, retries: Retries::default() }
+        Self { admin, query, retries: Retries::default(), is_advancing: false }
     }
 
     /// Fetches the next page.
@@ -210,6 +215,7 @@ impl Pages {
     /// cursor advances past them too. If the home does not respond, its partitions remain in
     /// `missing_partitions`.
     pub async fn next(&mut self) -> anyhow::Result<EntryPage> {
+        let begun = Instant::now();
         let mut page = self.admin.call(ListEntries { query: self.query.clone() }).await?;
         for remote in std::mem::take(&mut page.remote_homes) {
             let home = Some(remote.home.clone());
@@ -228,6 +234,7 @@ impl Pages {
                 _ => page.entries.sort_by_key(|entry| Reverse(entry.at_ns)),
             }
         }
+        self.is_advancing = self.query.cursor.as_ref() != Some(&page.cursor) && begun.elapsed() < SLOW_PAGE;
         self.query.cursor = Some(page.cursor.clone());
         Ok(page)
     }
@@ -247,7 +254,9 @@ impl Pages {
             self.retries = Retries::default();
             return Ok(page.more);
         }
-        let has_progress = page.more && !page.entries.is_empty();
+        // A filter can leave a page empty. Provisional entries move the cursor too, but are not progress.
+        let has_searched = self.is_advancing && page.provisional_entries.is_empty();
+        let has_progress = page.more && (has_searched || !page.entries.is_empty());
         if !has_progress && !self.retries.pause().await {
             self.require_complete(page).await?;
         }
@@ -288,13 +297,14 @@ pub async fn warn_of_unknown_names(admin: &Admin, query: &EntryQuery) {
 async fn collect(pages: &mut Pages, wanted: usize, spinner: &ProgressBar) -> anyhow::Result<EntryPage> {
     let mut page = pages.next().await?;
     let count = |page: &EntryPage| page.entries.len() + page.provisional_entries.len();
-    // A partition that returns no provisional entries either may cost a timeout on every page.
-    let is_stalled = |page: &EntryPage| !page.missing_partitions.is_empty() && page.provisional_entries.is_empty();
-    let mut has_stalled = is_stalled(&page);
+    // A partition that returns no provisional entries either may cost a timeout on every page. A lost
+    // partition does not, and must not cut off the results of the others.
+    let has_gap = |page: &EntryPage| !page.missing_partitions.is_empty() && page.provisional_entries.is_empty();
+    let mut has_stalled = has_gap(&page) && !pages.is_advancing;
     while count(&page) < wanted && page.more && !has_stalled {
         pages.query.limit = Some((wanted - count(&page)).min(PAGE_MAX));
         let next = pages.next().await?;
-        has_stalled = is_stalled(&next);
+        has_stalled = has_gap(&next) && !pages.is_advancing;
         page.entries.extend(next.entries);
         // A partition that has recovered returns its provisional entries again.
         page.provisional_entries.retain(|entry| next.missing_partitions.contains(&entry.decision_id.log.group.0));
