@@ -100,6 +100,7 @@ export function useEntries(query: EntryQuery, every: number | false = false) {
   async function read(cursor?: string) {
     let page = await readEntries({ ...query, cursor });
     for (let skipped = 0; page.entries.length === 0 && page.more && skipped < 20; skipped += 1) {
+      if (page.provisional_entries?.length) break;
       if (page.missing_partitions?.length && !page.remote_homes?.length) break;
       page = await readEntries({ ...query, cursor: page.cursor });
     }
