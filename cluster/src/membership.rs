@@ -51,7 +51,7 @@ mod homes;
 pub mod join;
 pub mod lag;
 mod leadership;
-mod local_settings;
+pub(crate) mod local_settings;
 mod loss;
 pub mod members;
 pub mod messages;

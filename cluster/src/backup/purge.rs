@@ -15,6 +15,7 @@ use crate::backup::source::{SEGMENTS, STATE};
 use crate::backup::{Backups, writer};
 use crate::control::change::change;
 use crate::control::messages::ChangeRulesV1;
+use crate::membership::local_settings::agree_on_backup;
 use crate::replicas::leaders::local_control_leader;
 use crate::rules::home_users::HomeUsers;
 
@@ -44,6 +45,10 @@ async fn round(backups: &Backups, repository: &Repository, kept: &mut BTreeSet<G
         let is_needed = removed.is_lost && !HomeUsers::of(&view, topology, &removed.home).is_empty();
         if is_needed && kept.contains(&removed.group) {
             continue;
+        }
+        // `nethical status` reports settings that differ.
+        if !agree_on_backup(&backups.env, &backups.rpc, topology).await {
+            return;
         }
         match purge(backups, repository, removed, is_needed).await {
             Ok(true) => {}

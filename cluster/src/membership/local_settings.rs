@@ -7,12 +7,17 @@
 //! proxy on the node's own host.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use itertools::Itertools;
 
+use nethical_env::Env;
 use nethical_protocol::limits::REVOCATION_BOUND_MS;
+use nethical_protocol::topology::Topology;
 
 use crate::runtime::options::{BackupLocation, Options};
+use crate::runtime::report::reports;
+use crate::runtime::rpc::Rpc;
 
 /// Returns this node's values as pairs of configuration key and text. The text omits the parts that
 /// may differ between nodes, such as the URL of a witness, which may be that of a local TLS proxy.
@@ -45,6 +50,22 @@ fn of_backup(location: Option<&BackupLocation>) -> Vec<(&'static str, String)> {
         ("backup.keys_url", keys_url.clone().unwrap_or_default()),
         ("backup.home_urls", home_urls.iter().map(|(home, url)| format!("{home}={url}")).sorted().join(",")),
     ]
+}
+
+/// Returns `true` if all reachable members report the same backup settings as this node. Otherwise,
+/// another node may have written to a store that this node does not know.
+pub(crate) async fn agree_on_backup(env: &Env, rpc: &Arc<Rpc>, topology: &Topology) -> bool {
+    let reports = Box::pin(reports(rpc)).await;
+    let mut reachable = env.directory.present().into_iter();
+    let have_all_responded = reachable.all(|node| {
+        reports.iter().any(|report| report.node == node.0) || !topology.active().any(|member| member.node == node)
+    });
+    have_all_responded && have_same_backup(reports.iter().map(|report| report.settings.as_slice()))
+}
+
+fn have_same_backup<'a>(nodes: impl Iterator<Item = &'a [(String, String)]>) -> bool {
+    let backups = nodes.map(|settings| settings.iter().filter(|(path, _)| path.starts_with("backup.")).collect_vec());
+    backups.dedup().count() == 1
 }
 
 /// Returns one warning for each setting that has different values on different nodes. Each item of
@@ -97,6 +118,18 @@ mod tests {
         let expected = "backup.url differs between nodes (node 2: not set; nodes 1 3: s3://a; node 4: s3://b); use \
             the same value on every node, and restart the nodes that you change";
         assert_eq!(warnings(&[Some("s3://a"), None, Some("s3://a"), Some("s3://b")]), [expected]);
+    }
+
+    #[test]
+    fn only_the_backup_settings_decide_whether_nodes_agree_on_the_backup() {
+        let agree = |path: &str| {
+            let nodes = ["", "x", ""].map(|value| vec![(path.to_owned(), value.to_owned())]);
+            have_same_backup(nodes.iter().map(Vec::as_slice))
+        };
+        assert!(agree("tls.http"));
+        assert!(!agree("backup.url"));
+        assert!(!agree("backup.home_urls"));
+        assert!(!have_same_backup(std::iter::empty()), "no node has responded");
     }
 
     #[test]

@@ -12,8 +12,8 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::status::{ClusterStatus, Condition, Level};
 use nethical_protocol::topology::{Change, Placement, Topology};
 
-use crate::membership::Membership;
 use crate::membership::placements::{QuorumLoss, present, quorum_losses};
+use crate::membership::{Membership, local_settings};
 use crate::rules::home_users::HomeUsers;
 use crate::rules::invalid;
 
@@ -124,12 +124,15 @@ fn resets_automatically(topology: &Topology, home: &str, users: &HomeUsers) -> b
 }
 
 /// Returns the changes that are due after a partition has been lost or deleted.
-pub(super) fn cleanup(membership: &Membership) -> Vec<Change> {
+pub(super) async fn cleanup(membership: &Membership) -> Vec<Change> {
     let view = membership.rules.view();
     let Some(topology) = view.topology() else { return Vec::new() };
     let mut changes = Vec::new();
     // If there is a backup, its own task makes this change.
-    if !membership.replicas.backup.is_configured() {
+    if !membership.replicas.backup.is_configured()
+        && topology.removed.iter().any(|removed| removed.in_backup)
+        && local_settings::agree_on_backup(&membership.env, &membership.rpc, topology).await
+    {
         let unchecked = topology.removed.iter().filter(|removed| removed.in_backup);
         changes.extend(unchecked.map(|removed| Change::BackupDeleted { group: removed.group }));
     }

@@ -157,7 +157,7 @@ pub async fn forget(
     current(&membership).await?;
 
     // The rebalancer also makes these changes, so a failure only delays them.
-    for change in loss::cleanup(&membership) {
+    for change in loss::cleanup(&membership).await {
         let _ = commit(membership.control.clone(), by.clone(), ChangeRulesV1::Topology(change)).await;
     }
     Ok(MemberList { losses, unchanged, ..list(membership).await })

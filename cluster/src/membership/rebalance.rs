@@ -139,8 +139,11 @@ pub async fn run(membership: Arc<Membership>) {
         }
         let silent = absences.change(&topology, &present(&membership), replace_after, now);
         let blocked = || bootstraps.timed_out(&topology, now).map(|group| Change::PartitionDropped { group });
-        let cleanup = || loss::cleanup(&membership).into_iter().next();
-        step(&membership, ended.or(silent).or_else(blocked).or_else(cleanup)).await;
+        let mut due = ended.or(silent).or_else(blocked);
+        if due.is_none() {
+            due = loss::cleanup(&membership).await.into_iter().next();
+        }
+        step(&membership, due).await;
     }
 }
 
