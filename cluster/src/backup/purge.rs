@@ -43,7 +43,10 @@ async fn round(backups: &Backups, repository: &Repository, kept: &mut BTreeSet<G
             continue;
         }
         let is_needed = removed.is_lost && !HomeUsers::of(&view, topology, &removed.home).is_empty();
-        if is_needed && kept.contains(&removed.group) {
+        // An empty listing does not prove that a store lacks the partition, because its volume may not be
+        // mounted. Recording that would exclude the partition from every later restore.
+        let is_covered = topology.home(&removed.home).is_some_and(|home| repository.location.covers(&home.spec));
+        if is_needed && (is_covered || kept.contains(&removed.group)) {
             continue;
         }
         // `nethical status` reports settings that differ.
@@ -76,6 +79,7 @@ async fn purge(
     for backup in &stores {
         let owners = repository.owners(Some(backup), &*backups.env.clock).await?;
         owners.check(record.cluster_id, &record.topology)?;
+        owners.check_claimed()?;
         if is_needed && !backup.rings().await?.is_empty() {
             return Ok(false);
         }

@@ -95,7 +95,7 @@ fn describe_loss(
 /// Returns `true` if the backup has a store in which the home's data may be kept.
 fn is_backed_up(membership: &Membership, topology: &Topology, name: &str) -> bool {
     let (Some(location), Some(home)) = (&membership.options.backup, topology.home(name)) else { return false };
-    location.home_urls.iter().any(|(with_store, _)| with_store == name) || home.spec.allows(&location.region)
+    location.covers(&home.spec)
 }
 
 /// Fails with `invalid-change` if a loss needs a confirmation and is not among the `confirmed` ones.

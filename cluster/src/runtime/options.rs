@@ -99,6 +99,13 @@ message! {
     }
 }
 
+impl BackupLocation {
+    /// Returns `true` if there is a store in which the home's data may be kept.
+    pub fn covers(&self, home: &HomeSpec) -> bool {
+        self.home_urls.iter().any(|(name, _)| *name == home.name) || home.allows(&self.region)
+    }
+}
+
 /// Maximum number of witnesses. It keeps the total number of witness and replica signatures on a
 /// checkpoint well below the limit that verifiers accept.
 pub const WITNESSES_MAX: usize = 16;

@@ -111,6 +111,19 @@ impl Owners {
         Ok(())
     }
 
+    /// Checks that all of the stores have been used before.
+    ///
+    /// # Errors
+    /// Fails if a store has no owner, like the empty mount point of a volume that is not mounted.
+    pub fn check_claimed(&self) -> BackupResult<()> {
+        let Some(store) = self.0.iter().find(|store| store.owner == Owner::Unclaimed) else { return Ok(()) };
+        Err(BackupError::Unavailable(format!(
+            "{} has no backup of this cluster; mount its volume, or remove the store from the settings if it was \
+             never used",
+            store.url
+        )))
+    }
+
     /// Makes a cluster the owner of all of the stores. [`Owners::check`] must have accepted it.
     pub async fn claim(&self, cluster_id: [u8; 32]) -> BackupResult<()> {
         for store in &self.0 {
@@ -341,6 +354,18 @@ mod tests {
 
         let with_other_keys = owners(&repository(&keys, 2)).await.unwrap();
         assert!(with_other_keys.check(ORIGINAL, &Topology::default()).is_err());
+    }
+
+    #[tokio::test]
+    async fn an_empty_store_is_not_mistaken_for_the_backup() {
+        let keys = Arc::new(MemoryStore::default());
+        let repository = repository(&keys, 1);
+        owners(&repository).await.unwrap().claim(ORIGINAL).await.unwrap();
+        assert_eq!(owners(&repository).await.unwrap().check_claimed(), Ok(()));
+
+        keys.objects.lock().clear();
+        let why = owners(&repository).await.unwrap().check_claimed().unwrap_err().to_string();
+        assert!(why.contains("s3://keys has no backup"), "{why}");
     }
 
     #[tokio::test]
