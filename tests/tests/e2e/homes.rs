@@ -153,6 +153,8 @@ fn slow_a_used_home_that_is_lost_fails_closed_until_its_tenants_are_deleted() {
     assert_eq!(refusal["code"], "partition-lost", "{refusal}");
     let page = cluster.get(1, "/v1/audit/entries?tenant=shop").expect("a page");
     assert_eq!(page["missing_partitions"], json!([lost]));
+    let (code, _, stderr) = run(&cluster, &format!("audit query --partition {lost}"));
+    assert!(code != 0 && stderr.contains("was lost"), "{code}: {stderr}");
     administer(&cluster);
 
     let (code, status, _) = run(&cluster, "status");
