@@ -131,13 +131,19 @@ impl Checksums {
     /// Has the replicas of every group compute a new checksum, and returns the results.
     pub async fn compare_all(&self) -> Vec<PartitionChecksums> {
         let comparisons: Vec<_> = self.replicas.topology.groups().map(|group| self.compare_group(group)).collect();
-        stream::iter(comparisons).buffered(GROUPS_AT_ONCE).collect().await
+        let mut all: Vec<PartitionChecksums> = stream::iter(comparisons).buffered(GROUPS_AT_ONCE).collect().await;
+
+        let topology = self.replicas.topology.now();
+        for lost in topology.lost_partitions() {
+            all.push(PartitionChecksums { partition: lost.group, replicas: Vec::new(), lost: true });
+        }
+        all
     }
 
     async fn compare_group(&self, group: GroupId) -> PartitionChecksums {
         let compared =
             call_leader(&self.replicas, group, &CompareRequestV1 { group }, CALL_TIMEOUT + REQUEST_TIMEOUT).await;
-        PartitionChecksums { partition: group, replicas: compared.unwrap_or_default() }
+        PartitionChecksums { partition: group, replicas: compared.unwrap_or_default(), lost: false }
     }
 
     /// Starts the checksums that are due, and compares new checksums. Returns the local replicas that

@@ -110,12 +110,15 @@ pub async fn status(backups: &Backups, waits: bool) -> BackupStatus {
     let partitions: Vec<_> = backups.topology.groups().map(of_group).collect();
     let is_ok =
         |backup: &PartitionBackup| backup.problem.is_none() && backup.until_ns.is_some() && (backup.current || !waits);
+    let topology = backups.topology.now();
+    let lost_partitions = topology.lost_partitions().map(|lost| lost.group.0).collect();
     BackupStatus {
         ok: partitions.iter().all(is_ok),
         url: backups.options.backup.as_ref().map(|location| location.url.clone()),
-        era: backups.topology.now().era(),
+        era: topology.era(),
         verified_ns: answers.values().filter_map(|answer| answer.verified_ns).max(),
         partitions,
+        lost_partitions,
     }
 }
 

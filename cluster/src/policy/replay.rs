@@ -60,6 +60,7 @@ pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> 
     let slot = policy.draft_slot.clone().lock_owned().await;
     let (mut page, groups) = Page::of(&policy, tenant, candidate, Some(slot)).await?;
     page.out.lost_records = policy.topology.now().lost_records(&groups, query.from_ns);
+    page.out.lost_partitions = lost_partitions(&policy, tenant)?;
 
     let start = place_of(query.cursor.as_deref(), &groups)?;
     let mut looked_at = 0;
@@ -114,6 +115,14 @@ pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> 
     page.out.leaves = looked_at;
     page.out.base = Layered::of(&text).base;
     Ok(page.out)
+}
+
+/// Returns the lost partitions of a tenant, or of the whole cluster.
+fn lost_partitions(policy: &Policies, tenant: Option<&str>) -> Result<Vec<u32>, Problem> {
+    let known = tenant.map(|name| policy.rules.tenant(name)).transpose()?;
+    let is_replayed = |home: &str| known.as_ref().is_none_or(|known| known.spec.homes().contains(home));
+    let topology = policy.topology.now();
+    Ok(topology.lost_partitions().filter(|lost| is_replayed(&lost.home)).map(|lost| lost.group.0).collect())
 }
 
 /// An audit record: its encoded leaf and the result of decrypting its body.

@@ -37,6 +37,7 @@ pub async fn status(StatusArgs { wait, endpoint }: StatusArgs, format: Format) -
         ));
     };
     format.print(&status, || print(&status, url, wait))?;
+    output::warn_of_lost_partitions(&status.lost_partitions);
     match status.partitions.iter().find_map(|of| Some((of.partition, fault(of, wait)?))) {
         Some((partition, why)) => Err(stop(Exit::Unhealthy, format!("partition {partition}: {why}"))),
         None => Ok(()),

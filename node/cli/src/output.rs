@@ -209,6 +209,13 @@ pub fn warn_of_lost(records: &[LostRecords]) {
     }
 }
 
+/// Warns on standard error about each lost partition that a result does not cover.
+pub fn warn_of_lost_partitions(partitions: &[u32]) {
+    for partition in partitions {
+        remark(&format!("warning: partition {partition} is not included, because it is lost; run `nethical status`"));
+    }
+}
+
 /// Prints a warning with the next step if a revocation, a rotation or a hold has not reached the backup.
 pub fn warn_unless_backed_up(backed_up: Option<bool>) {
     if backed_up == Some(false) {

@@ -8,7 +8,7 @@ use nethical_protocol::api::{CompareReplicas, DryRun, FinalizeUpgrade, Partition
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::member::{self, POLL_INTERVAL};
-use crate::output::{Exit, Format, stop};
+use crate::output::{self, Exit, Format, stop};
 
 /// How long to wait for the snapshots and backups of the new version.
 const PENDING_WAIT: Duration = Duration::from_secs(120);
@@ -29,13 +29,15 @@ pub struct FinalizeArgs {
 pub async fn checksum(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
     let partitions = endpoint.call(CompareReplicas {}).await?;
     let mut rows = Vec::new();
-    for PartitionChecksums { partition, replicas } in &partitions {
+    for PartitionChecksums { partition, replicas, .. } in &partitions {
         for replica in replicas {
             let checksum = replica.checksum.as_ref().and_then(|checksum| checksum.get(..CHECKSUM_DIGITS));
             rows.push(row![partition, replica.node, checksum.unwrap_or("-")]);
         }
     }
     format.list(&partitions, &["PARTITION", "NODE", "CHECKSUM"], rows, "no partition has a leader")?;
+    let lost: Vec<u32> = partitions.iter().filter(|one| one.lost).map(|one| one.partition.0).collect();
+    output::warn_of_lost_partitions(&lost);
 
     let problems: Vec<String> = partitions.iter().filter_map(PartitionChecksums::problem).collect();
     if problems.is_empty() { Ok(()) } else { Err(stop(Exit::Unhealthy, problems.join("; "))) }

@@ -56,6 +56,9 @@ pub struct BackupStatus {
     /// The backup status of each partition, and of the control group, which stores the cluster's
     /// configuration.
     pub partitions: Vec<PartitionBackup>,
+    /// The partitions that were lost with their nodes. The other fields do not cover them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_partitions: Vec<u32>,
 }
 
 /// The backup status of one partition.

@@ -375,6 +375,10 @@ pub struct ReplayPage {
     /// the same ranges.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_records: Vec<LostRecords>,
+    /// The partitions whose decisions are not replayed, because they were lost with their nodes. Every
+    /// page lists the same partitions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_partitions: Vec<u32>,
     /// The cursor for the next page. Absent on the last page. A page ends early if data residency
     /// forbids this node to read the next partition. The request for the next page is then
     /// redirected to nodes that may read that partition.

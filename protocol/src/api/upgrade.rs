@@ -30,6 +30,9 @@ pub struct PartitionChecksums {
     pub partition: GroupId,
     /// The checksum of each voting replica. The list is empty if the partition has no leader.
     pub replicas: Vec<ReplicaChecksum>,
+    /// True if the partition was lost with its nodes, so that there is nothing to compare.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lost: bool,
 }
 
 /// The checksum of one replica.
@@ -48,10 +51,11 @@ impl PartitionChecksums {
         known.next().is_some_and(|first| known.any(|other| other != first))
     }
 
-    /// Describes why the replicas are not known to be equal, or returns `None` if they are.
+    /// Describes why the replicas are not known to be equal, or returns `None` if they are or if
+    /// the partition is lost.
     pub fn problem(&self) -> Option<String> {
         let partition = self.partition;
-        if self.replicas.is_empty() {
+        if self.replicas.is_empty() && !self.lost {
             return Some(format!("partition {partition} has no leader"));
         }
         if self.differ() {

@@ -156,6 +156,9 @@ fn slow_a_used_home_that_is_lost_fails_closed_until_its_tenants_are_deleted() {
     let (code, _, stderr) = run(&cluster, &format!("audit query --partition {lost}"));
     assert!(code != 0 && stderr.contains("was lost"), "{code}: {stderr}");
     administer(&cluster);
+    let (_, _, stderr) = run(&cluster, "cluster checksum");
+    assert!(stderr.contains(&format!("partition {lost} is not included")), "{stderr}");
+    assert_eq!(cluster.get(1, "/v1/backup").expect("the status")["lost_partitions"], json!([lost]));
 
     let (code, status, _) = run(&cluster, "status");
     assert!(code != 0 && status["next_command"] == "nethical tenant delete shop", "{status}");

@@ -77,17 +77,18 @@ pub async fn run(args: ReplayArgs, format: Format) -> anyhow::Result<()> {
     let bar = output::bar(leaves.values().sum(), "replaying");
     let mut summary = Summary::default();
     let mut cursor = None;
-    let (base, lost) = loop {
+    let last = loop {
         let query = ReplayQuery { from_ns: from, to_ns: to, cursor, tenant: args.tenant.clone() };
         let page = admin.call(ReplayPolicy { query, body: text.clone() }).await?;
         take(&page, &mut summary, &bar, format)?;
-        let Some(next) = page.cursor else { break (page.base, page.lost_records) };
+        let Some(next) = page.cursor.clone() else { break page };
         bar.set_position(position(&leaves, &next));
         cursor = Some(next);
     };
     bar.finish_and_clear();
-    output::warn_of_lost(&lost);
-    output::remark(&format!("replayed with {}", layer::describe(base.as_ref())));
+    output::warn_of_lost(&last.lost_records);
+    output::warn_of_lost_partitions(&last.lost_partitions);
+    output::remark(&format!("replayed with {}", layer::describe(last.base.as_ref())));
     if summary.decisions == 0 {
         output::remark("warning: no decision was replayed, so the result says nothing about the bundle");
     }
