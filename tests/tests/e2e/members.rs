@@ -84,7 +84,7 @@ fn slow_a_node_joins_receives_replicas_and_deletes_its_data_when_it_leaves() {
 
     node.terminate();
     assert_eq!(node.wait_blocking().expect("ended").code(), Some(0));
-    assert_eq!(list()["members"][3]["state"], "draining", "the node drained itself");
+    until("the drain that node 4 started before it stopped", || list()["members"][3]["state"] == "draining");
     let mut node = start_node(&arguments);
     until("the end of its drain after a restart", || list()["members"][3]["state"] == "up");
 
