@@ -10,6 +10,10 @@
 //! its seeds are gone as well:   a member greets it at its announced address, and it greets that member
 //! ```
 //!
+//! A cluster of one node also keeps greeting its other seeds. If one of them belongs to another cluster, the
+//! node stops: it was probably initialised by mistake while that cluster was down, and would acknowledge
+//! holds that reach none of that cluster's agents.
+//!
 //! A greeting never changes the address of a member that responds to probes, so a clone cannot divert
 //! that member's traffic.
 //!
@@ -30,6 +34,7 @@ use nethical_protocol::sometimes;
 
 use crate::membership::Membership;
 use crate::membership::messages::{GreetingRequestV1, GreetingResponseV1};
+use crate::runtime::bootstrap::Refusal;
 use crate::runtime::message::Message;
 
 /// Pause after the first round of greetings. It doubles with each further round.
@@ -100,6 +105,11 @@ pub async fn run(membership: Arc<Membership>) {
     let mut pause = PAUSE_MIN;
     loop {
         greet_all(&membership).await;
+        if let Err(refusal) = check_not_second_cluster(&membership) {
+            membership.refusal.send_replace(Some(refusal));
+            return;
+        }
+
         clock.sleep(pause).await;
         let pause_max = if membership.topology.is_complete() { PAUSE_MAX } else { STARTING_PAUSE_MAX };
         pause = (pause * 2).min(pause_max);
@@ -116,7 +126,29 @@ fn is_needed(membership: &Membership) -> bool {
     let topology = membership.topology.now();
     let mut peers = topology.active().filter(|member| member.node != membership.options.node);
     let is_missing_nodes = !membership.topology.is_complete() || peers.any(|peer| !is_reached(membership, peer.node));
-    is_missing_nodes || lacks_seed(membership) || !foreign_seeds(membership).is_empty()
+    let has_other_seeds = membership.options.seeds.iter().any(|seed| *seed != membership.options.addresses.peer);
+    is_missing_nodes
+        || lacks_seed(membership)
+        || !foreign_seeds(membership).is_empty()
+        || (has_other_seeds && is_only_member(membership))
+}
+
+/// Returns `true` if the cluster exists and has no other member.
+fn is_only_member(membership: &Membership) -> bool {
+    let own = membership.options.node;
+    membership.topology.is_complete() && membership.topology.now().active().all(|member| member.node == own)
+}
+
+/// Fails if this node is its cluster's only member, and a seed belongs to another cluster.
+fn check_not_second_cluster(membership: &Membership) -> Result<(), Refusal> {
+    match foreign_seeds(membership).first() {
+        Some(seed) if is_only_member(membership) => Err(Refusal::Differs(format!(
+            "this node is the only member of its cluster, but the seed {seed} belongs to another one. To join that \
+             cluster, empty this node's data directory and start it with a join token. To keep both clusters, remove \
+             the seed from join.address"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Greets the seeds and the unreachable members once. Returns `true` if a seed other than this node has a

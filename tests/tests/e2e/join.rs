@@ -60,6 +60,26 @@ fn an_empty_node_with_seeds_creates_a_cluster_only_through_init() {
 }
 
 #[test]
+fn a_cluster_that_was_created_while_its_seed_was_down_stops_when_the_seed_returns() {
+    let mut machines = Machines::for_nodes(2);
+    let host = create(&mut machines, "");
+    machines.kill("n1");
+
+    let second_host = Machines::new_host();
+    machines.set("NETHICAL_JOIN_ADDRESS", format!("{},{}", peer_address(&host), peer_address(&second_host)));
+    let second = format!("{} NETHICAL_LISTENER_ADMIN_TOKEN=$NETHICAL_TOKEN", node_variables("n2", &second_host));
+    machines.ok(&format!("env {second} \"$BINARY\" init"));
+    machines.start_with("n2", &second);
+    machines.until(&format!("nethical status -o json --endpoint {}", endpoint(&second_host)), HEALTHY);
+
+    // The first node does not list the second one, so it has no reason to stop.
+    machines.set("NETHICAL_JOIN_ADDRESS", peer_address(&host));
+    machines.start_with("n1", &node_variables("n1", &host));
+    machines.until("cat n2.log", "error: cannot start the node: this node is the only member of its cluster");
+    machines.until("nethical status -o json", HEALTHY);
+}
+
+#[test]
 #[ignore = "slow: restarts three nodes"]
 fn slow_a_cluster_returns_after_all_addresses_have_changed() {
     let mut machines = Machines::for_nodes(3);
