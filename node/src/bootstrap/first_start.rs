@@ -123,19 +123,42 @@ async fn advise(clock: &dyn Clock, seeds: &[String], own: &str) {
 /// Creates a cluster on a node that is waiting or has not started yet, for `nethical init`.
 ///
 /// # Errors
-/// Fails with exit code 3, without changing anything, if a seed belongs to a cluster or the data directory
-/// is in use.
+/// Fails with exit code 3, without changing anything, if a seed belongs to a cluster, if the node has a join
+/// token or is not one of its seeds, or if the data directory is in use.
 pub async fn initialize(config: NodeConfig, shared: Settings) -> anyhow::Result<()> {
     let own = advertised(&config)?;
-    if let Some(seed) = seeds::find_cluster(&RealClock::new(), &config.join_addresses.0, &own.peer).await {
+    let seeds = &config.join_addresses.0;
+    if let Some(seed) = seeds::find_cluster(&RealClock::new(), seeds, &own.peer).await {
         let message = format!(
             "the seed {seed} already belongs to a cluster, so nothing was changed. To add this node to it, start the \
              node with a token from `nethical node token create` in $NETHICAL_JOIN_TOKEN"
         );
         return Err(stop(Exit::Refused, message));
     }
-    let config = NodeConfig { join_token: None, ..config };
-    Box::pin(provision(&config, shared)).await
+    if config.join_token.is_some() {
+        let message = "this node has a join token for an existing cluster, so nothing was changed. To join that \
+            cluster, check $NETHICAL_JOIN_ADDRESS and run `nethical node`. To create a new one, unset \
+            $NETHICAL_JOIN_TOKEN";
+        return Err(stop(Exit::Refused, message));
+    }
+
+    // The other nodes join through the seeds, so they would never find a first member that is not a seed.
+    let others = seeds::others(seeds, &own.peer).await;
+    if !seeds.is_empty() && others.len() == seeds.len() {
+        let message = format!(
+            "none of the seeds ({}) is this node's peer address {}, so nothing was changed. Correct \
+             $NETHICAL_JOIN_ADDRESS, or run the command on one of the seeds",
+            others.join(", "),
+            own.peer
+        );
+        return Err(stop(Exit::Refused, message));
+    }
+
+    Box::pin(provision(&config, shared)).await?;
+    if !others.is_empty() {
+        remark(&format!("no other cluster responded at {}; start those nodes with a join token", others.join(", ")));
+    }
+    Ok(())
 }
 
 /// Joins the cluster at `join.address`, or creates a new cluster if there is no join token. `shared` contains

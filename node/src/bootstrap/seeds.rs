@@ -17,6 +17,19 @@ pub(super) async fn resolve(seed: &str, own: &str) -> io::Result<Vec<SocketAddr>
     Ok(addresses.filter(|address| !own.contains(address) || UdpSocket::bind(address).is_err()).collect())
 }
 
+/// Returns the seeds that do not resolve to the node's own peer address `own`.
+pub(super) async fn others<'a>(seeds: &'a [String], own: &str) -> Vec<&'a str> {
+    let own_addresses: Vec<SocketAddr> = lookup_host(own).await.map(Iterator::collect).unwrap_or_default();
+    let mut others = Vec::new();
+    for seed in seeds.iter().filter(|seed| *seed != own) {
+        let addresses: Vec<SocketAddr> = lookup_host(seed).await.map(Iterator::collect).unwrap_or_default();
+        if !addresses.iter().any(|address| own_addresses.contains(address)) {
+            others.push(seed.as_str());
+        }
+    }
+    others
+}
+
 /// Returns a seed at which a member of any cluster responds within three seconds. `own` is the node's own
 /// peer address.
 pub(super) async fn find_cluster<'a>(clock: &dyn Clock, seeds: &'a [String], own: &str) -> Option<&'a String> {

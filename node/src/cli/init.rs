@@ -37,7 +37,8 @@ const REMOVED_PRINTED_MAX: usize = 20;
     its keys are needed to restore a backup.\n\n\
     Without DIR, creates a cluster on the node that the environment variables describe, before or after that node \
     has started. Run it once, on one node, and let the others join with a token. It exits with 3 and changes nothing \
-    if the node or one of its seeds already belongs to a cluster.\n\n\
+    if the node or one of its seeds already belongs to a cluster, if the node is not one of its seeds, or if it has a \
+    join token.\n\n\
     You can start with a single node. Each partition (shard of the data) is stored on three nodes once the cluster has \
     three nodes.\n\n\
     Hosts, regions and zones are assigned to nodes round-robin. To spread each region's nodes across the zones, each \

@@ -45,6 +45,12 @@ fn an_empty_node_with_seeds_creates_a_cluster_only_through_init() {
     machines.until("cat n2.log", "belongs to a cluster. To join it");
     let (code, printed) = init(&machines, &other);
     assert!(code == 3 && printed.contains("already belongs to a cluster, so nothing was changed"), "{printed}");
+    let wrong_seed = format!("{other} NETHICAL_JOIN_ADDRESS={}", http_address(&host));
+    let (code, printed) = init(&machines, &wrong_seed);
+    assert!(code == 3 && printed.contains("none of the seeds"), "{printed}");
+    let token = machines.ok("nethical node token create --region eu-west-1 2>/dev/null");
+    let (code, printed) = init(&machines, &format!("{wrong_seed} NETHICAL_JOIN_TOKEN={}", token.trim()));
+    assert!(code == 3 && printed.contains("has a join token"), "{printed}");
     assert!(!machines.path("n2").exists());
 
     // The command cannot see a cluster that is down, so the node has to check again.
