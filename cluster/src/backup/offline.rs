@@ -299,16 +299,19 @@ impl Offline {
             Err(error) => GroupReport::failed(partition, &error),
         };
         let mut reports = vec![report(GroupId::CONTROL, Ok(replayed.head.summary.tree.0))];
-        for group in topology.partitions() {
+        let restorable = topology.with_restorable_partitions();
+        for group in restorable.partitions() {
             let verified = async {
-                let backup = self.repository.group(&topology, group).map_err(refused)?;
+                let backup = self.repository.group(&restorable, group).map_err(refused)?;
                 let replayed = self.replay(&backup, &catalog, true).await?;
                 let summary = replayed.ok_or_else(|| refused("the partition has no backup"))?.head.summary;
                 // Read the head of the control group's backup again, because a running cluster may
                 // have written a newer head since the replay.
                 let newest = self.repository.control().newest(Era::of(&catalog.record)).await?;
                 let is_ahead = newest.is_none_or(|(_, control)| control.summary.revision < summary.revision);
-                if is_ahead || (summary.revision < view.revision() && facts_after(&view, summary.revision).is_none()) {
+                // A restore gives a lost partition the configuration of another partition.
+                let is_behind = summary.revision < view.revision() && facts_after(&view, summary.revision).is_none();
+                if is_ahead || (is_behind && !topology.is_lost(group)) {
                     return Err(rules_mismatch_error(group, summary.revision));
                 }
                 Ok(summary.tree.0)
@@ -318,9 +321,9 @@ impl Offline {
                 verified => reports.push(report(group, verified)),
             }
         }
-        for lost in topology.lost_partitions() {
-            let result = if lost.in_backup { "lost, and not verified" } else { "lost, and not in the backup" };
-            reports.push(GroupReport { partition: lost.group, entries: 0, result: result.to_owned(), ok: true });
+        for lost in topology.lost_partitions().filter(|lost| !lost.in_backup) {
+            let result = "lost, and not in the backup".to_owned();
+            reports.push(GroupReport { partition: lost.group, entries: 0, result, ok: true });
         }
         self.repository.check_key_records().await?;
         Ok(reports)

@@ -526,3 +526,39 @@ fn slow_a_cluster_that_was_restored_without_a_segment_works_and_reports_the_loss
     let report = zoo.json("nethical audit verify");
     assert!(report["ok"] == true && report["erased"].as_u64() >= Some(2), "{report}");
 }
+
+#[test]
+#[ignore = "slow: waits for a node to be unreachable, and restores the cluster"]
+fn slow_a_lost_partition_is_verified_in_the_backup_and_restored_from_it() {
+    let mut machines = Machines::for_nodes(2);
+    let host = Machines::new_host();
+    let layout = "--region eu-west-1,us-east-1 --nodes 2";
+    machines.ok(&format!(
+        "mkdir backup && nethical init zoo --name zoo {layout} --host {host} --backup $PWD/backup \
+         --backup-region us-east-1"
+    ));
+    machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());
+    machines.set("NETHICAL_ENDPOINT", endpoint(&host));
+    machines.start("zoo", &[1, 2]);
+    machines.until("nethical status -o json", HEALTHY);
+    let home = machines.json("nethical cluster home create solo --region us-east-1 --residency us-east-1");
+    let lost = home["partitions"][0].as_u64().unwrap_or_else(|| panic!("{home}"));
+    machines.ok("nethical tenant put bank --home solo && nethical agent quarantine bank rogue --allow-unmatched");
+    machines.until("nethical backup status --wait", "contains all decisions and changes");
+
+    machines.kill("zoo/node-2");
+    machines.until("nethical node forget 2 --yes", "node 2 is lost");
+    machines.kill("zoo");
+
+    let verify = "nethical backup verify --config zoo/node-1/config.toml";
+    let state = format!("backup/zoo/backup/{lost:05}/state");
+    let (code, printed) = machines.run(&format!("mv {state} hidden && {verify}"));
+    assert!(code == 10 && printed.contains("is missing the object"), "{code}: {printed}");
+    machines.ok(&format!("mv hidden {state} && {verify}"));
+
+    let successor = Machines::new_host();
+    machines.ok(&format!("nethical init zoo2 --restore $PWD/backup --cluster zoo {layout} --host {successor}"));
+    machines.set("NETHICAL_ENDPOINT", endpoint(&successor));
+    machines.start("zoo2", &[1, 2]);
+    machines.until("nethical hold list --tenant bank", "rogue");
+}
