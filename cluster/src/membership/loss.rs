@@ -179,9 +179,15 @@ pub(super) fn diagnose(membership: &Membership, status: &mut ClusterStatus) {
 /// Returns the advice for a damaged home, and the next command.
 fn remedy(topology: &Topology, home: &str, users: &HomeUsers) -> (String, String) {
     if let Some(command) = users.removal_command() {
-        let is_restorable = topology.lost_partitions().any(|lost| lost.home == home && lost.in_backup);
-        let restore = if is_restorable { "restore the backup (docs/operations/disaster-recovery.md), or " } else { "" };
-        return (format!("to recover, {restore}permanently delete {users}"), command);
+        let deletion = format!(
+            "permanently delete {users}. Deleting a tenant erases all of its audit records, also in the backup, and its \
+             name cannot be reused"
+        );
+        if topology.lost_partitions().any(|lost| lost.home == home && lost.in_backup) {
+            let advice = format!("verify and restore the backup (docs/operations/disaster-recovery.md), or {deletion}");
+            return (advice, "nethical backup verify --config FILE".to_owned());
+        }
+        return (format!("no backup has it, so {deletion}"), command);
     }
     if topology.homes.len() > 1 {
         let advice = "it has no tenants, so delete it, which also deletes the audit records of its former tenants";

@@ -548,6 +548,7 @@ fn slow_a_lost_partition_is_verified_in_the_backup_and_restored_from_it() {
 
     machines.kill("zoo/node-2");
     machines.until("nethical node forget 2 --yes", "node 2 is lost");
+    machines.until("nethical status", "next: nethical backup verify");
     machines.kill("zoo");
 
     let verify = "nethical backup verify --config zoo/node-1/config.toml";

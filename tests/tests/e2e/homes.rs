@@ -160,8 +160,10 @@ fn slow_a_used_home_that_is_lost_fails_closed_until_its_tenants_are_deleted() {
     assert!(stderr.contains(&format!("partition {lost} is not included")), "{stderr}");
     assert_eq!(cluster.get(1, "/v1/backup").expect("the status")["lost_partitions"], json!([lost]));
 
-    let (code, status, _) = run(&cluster, "status");
-    assert!(code != 0 && status["next_command"] == "nethical tenant delete shop", "{status}");
+    until("the advice to delete the tenant", || {
+        let (code, status, _) = run(&cluster, "status");
+        code != 0 && status["next_command"] == "nethical tenant delete shop"
+    });
     succeed(&cluster, "tenant delete shop --yes");
     until("a healthy cluster", || run(&cluster, "status").0 == 0);
     until("a new partition", || run(&cluster, "tenant put bank --home solo").0 == 0);
