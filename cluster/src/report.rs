@@ -139,6 +139,8 @@ fn partitions_of(stats: &Stats, asked: &ReportRequest) -> Result<Vec<GroupId>, P
             remote.home
         )));
     }
+    let topology = stats.topology.now();
+    reach.lost.iter().try_for_each(|group| topology.check_not_lost(*group))?;
     if reach.partitions.is_empty() {
         return Err(malformed("the tenant has no partition in that home"));
     }

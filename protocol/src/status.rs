@@ -97,6 +97,9 @@ pub struct HomeStatus {
     pub tiers: TierSchedule,
     /// The home's partitions that are ready for use. Empty while the home is being set up.
     pub partitions: Vec<GroupId>,
+    /// The home's partitions that were lost with their nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_partitions: Vec<GroupId>,
     /// Human-readable description of the failures that the home can currently survive.
     pub survival: String,
     /// True in the response to a change if the home was already in the requested state.
@@ -110,7 +113,8 @@ impl HomeStatus {
         let HomeSpec { name, region, survive, residency, storage_redaction, privacy_mode, tiers, .. } =
             home.spec.clone();
         let partitions: Vec<GroupId> = topology.partitions_of(&name).collect();
-        let survival = if !topology.lost_in(&name).is_empty() {
+        let lost_partitions = topology.lost_in(&name);
+        let survival = if !lost_partitions.is_empty() {
             "has lost a partition".to_owned()
         } else if partitions.is_empty() {
             "has no partition yet".to_owned()
@@ -126,6 +130,7 @@ impl HomeStatus {
             privacy_mode,
             tiers,
             partitions,
+            lost_partitions,
             survival,
             unchanged: false,
         }

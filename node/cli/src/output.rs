@@ -410,7 +410,7 @@ pub fn require_answers(kind: &str, awaiting: &[impl std::fmt::Debug], effect: &s
         return Ok(());
     }
     let colon = if effect.is_empty() { "" } else { ": " };
-    Err(stop(Exit::Unhealthy, format!("{kind} {awaiting:?} did not respond{colon}{effect}")))
+    Err(stop(Exit::Unhealthy, format!("{kind} {awaiting:?} did not respond{colon}{effect}; run `nethical status`")))
 }
 
 /// Prints the flag that fetches the next page, if there is one. Prints nothing for JSON output.

@@ -155,6 +155,10 @@ fn slow_a_used_home_that_is_lost_fails_closed_until_its_tenants_are_deleted() {
     assert_eq!(page["missing_partitions"], json!([lost]));
     let (code, _, stderr) = run(&cluster, &format!("audit query --partition {lost}"));
     assert!(code != 0 && stderr.contains("was lost"), "{code}: {stderr}");
+    let (code, _, stderr) = run(&cluster, "audit query --tenant shop");
+    assert!(code == 10 && stderr.contains(&format!("Partition {lost} is lost")), "{code}: {stderr}");
+    let (_, refusal) = cluster.post(1, "/v1/reports", br#"{"tenant":"shop","from":"2026-01-01"}"#).expect("an answer");
+    assert_eq!(refusal["code"], "partition-lost", "{refusal}");
     administer(&cluster);
     let (_, _, stderr) = run(&cluster, "cluster checksum");
     assert!(stderr.contains(&format!("partition {lost} is not included")), "{stderr}");

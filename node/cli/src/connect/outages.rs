@@ -1,9 +1,10 @@
 //! Explains incomplete results. A response lists the partitions that are missing from it, but not
-//! the cause, so the cause is taken from the outages in the cluster's status.
+//! the cause, so the cause is taken from the cluster's status.
 
 use std::time::{Duration, Instant};
 
 use nethical_protocol::api::GetStatus;
+use nethical_protocol::status::ClusterStatus;
 
 use super::http::Admin;
 use crate::output::{Exit, stop};
@@ -39,11 +40,16 @@ pub async fn require_complete(admin: &Admin, missing: &[u32]) -> anyhow::Result<
     if missing.is_empty() {
         return Ok(());
     }
-    Err(stop(Exit::Unhealthy, describe(missing, &list(admin).await)))
+    let status = admin.call(GetStatus {}).await.unwrap_or_default();
+    Err(stop(Exit::Unhealthy, describe(missing, &status)))
 }
 
-fn describe(missing: &[u32], outages: &[String]) -> String {
-    let next = if outages.is_empty() {
+fn describe(missing: &[u32], status: &ClusterStatus) -> String {
+    let mut lost = status.homes.iter().flat_map(|home| &home.lost_partitions);
+    let outages = &status.outages;
+    let next = if let Some(group) = lost.find(|group| missing.contains(&group.0)) {
+        format!("Partition {group} is lost; `nethical status` shows how to recover")
+    } else if outages.is_empty() {
         "Run `nethical status` to check their replicas and the object store, then try again".to_owned()
     } else {
         format!("`nethical status` reports: {}", outages.join("; "))
@@ -57,7 +63,9 @@ mod tests {
 
     #[test]
     fn incomplete_results_name_the_reported_outage_or_a_next_step() {
-        assert!(describe(&[2], &["the file is missing".to_owned()]).ends_with("reports: the file is missing"));
-        assert!(describe(&[2], &[]).contains("partitions [2] could not be read. Run `nethical status`"));
+        let mut status = ClusterStatus::default();
+        assert!(describe(&[2], &status).contains("partitions [2] could not be read. Run `nethical status`"));
+        status.outages.push("the file is missing".to_owned());
+        assert!(describe(&[2], &status).ends_with("reports: the file is missing"));
     }
 }
