@@ -20,7 +20,7 @@ pub enum Blocked {
     #[error("is waiting for all of its nodes to bootstrap")]
     PeersNotReady,
     /// The group exists, but no leader has confirmed a quorum.
-    #[error("is waiting for its leader")]
+    #[error("is waiting for its leader; if most of its nodes have lost their data, restore the cluster")]
     NoLeader,
     /// The control group cannot confirm that the partition is new.
     #[error("is waiting for the control group to elect a leader")]
