@@ -806,7 +806,9 @@ impl RevisedEventV1 {
         }
         let erasure = if let EventV1::SubjectErased(erasure) = event { Some(Box::new(erasure.clone())) } else { None };
         let notifies = event.notifies();
-        ChangeSummaryV1 { revision: *revision, by: by.credential.clone(), what, tenant, detail, notifies, erasure }
+        let edited = authors::edited_item(event);
+        let by = by.credential.clone();
+        ChangeSummaryV1 { revision: *revision, by, what, tenant, detail, notifies, erasure, edited }
     }
 }
 
@@ -830,6 +832,9 @@ pub struct ChangeSummaryV1 {
     /// The erasure that this revision requested, if any. It is stored in the summary so that
     /// completed erasures can still be listed.
     pub erasure: Option<Box<ErasureV1>>,
+    /// The item that the revision changed, if later changes of that item keep the settings that they omit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub edited: Option<Item>,
 }
 
 /// The replicated state of the control group: the configuration, to which it dereferences, and the

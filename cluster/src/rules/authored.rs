@@ -69,6 +69,18 @@ pub fn find(config: &Config, query: &Query<'_>) -> Findings {
         revisions.extend(own.filter(|revision| period.contains(*revision)));
     }
 
+    // Another credential may have edited an item since, and kept these settings. An edit after the
+    // revocation counts as the correction.
+    let revoked_at = config.credentials().revoked_at(query.cause);
+    for item in revisions.iter().filter_map(|revision| config.log().summary(*revision)?.edited.as_ref()) {
+        if let Some(authorship) = config.authors().get(item)
+            && revoked_at.is_none_or(|revoked_at| authorship.revision < revoked_at)
+            && is_listed(config, query, item)
+        {
+            found.entry(item).or_insert((authorship, false));
+        }
+    }
+
     let mut items = Vec::new();
     for (item, (authorship, is_indirect)) in found {
         revisions.remove(&authorship.revision);

@@ -348,6 +348,20 @@ impl Authors {
     }
 }
 
+/// Returns the item that an event changes, if a command for such an item keeps the settings that it omits.
+/// The change may then outlast its authorship.
+pub(super) fn edited_item(event: &EventV1) -> Option<Item> {
+    match event {
+        EventV1::Tenant { spec, .. } => Some(Item::Tenant(spec.tenant.clone())),
+        EventV1::Prices(_) => Some(Item::Prices),
+        EventV1::Topology(changed) => match &changed.change {
+            Change::HomeCreated(spec) | Change::HomeChanged { spec, .. } => Some(Item::Home(spec.name.clone())),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
 /// Returns the encoded size of an item's entries in both tables.
 fn counted_bytes(item: &Item, authorship: &Authorship) -> u64 {
     (2 * encoded_bytes(item) + encoded_bytes(authorship)) as u64

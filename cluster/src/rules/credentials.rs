@@ -268,6 +268,11 @@ impl Credentials {
         self.revoked.get(&id.to_owned())
     }
 
+    /// Returns the revision that revoked a credential, if it is after the compaction horizon.
+    pub(super) fn revoked_at(&self, id: &str) -> Option<ControlRevision> {
+        self.revoked.revision(&id.to_owned())
+    }
+
     fn was_revoked(&self, id: &str) -> bool {
         self.revoked(id).is_some()
     }

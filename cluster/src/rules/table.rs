@@ -150,6 +150,11 @@ impl<K: Ord + Clone, V: Clone> Tombstones<K, V> {
         self.by_key.get(key).map(|(_, value)| value)
     }
 
+    /// Returns the revision that removed `key`.
+    pub(super) fn revision(&self, key: &K) -> Option<ControlRevision> {
+        self.by_key.get(key).map(|(revision, _)| *revision)
+    }
+
     /// Drops the tombstones up to and including revision `horizon`, and returns them, oldest first.
     pub(super) fn expire(&mut self, horizon: ControlRevision) -> Vec<(K, V)> {
         let mut expired = Vec::new();

@@ -5,6 +5,7 @@ use nethical_protocol::control::caller::Role;
 use nethical_protocol::control::{
     Credential, HoldScope, HoldSpec, IssuerSpec, LimitEdit, LimitKind, LimitSpec, TenantSpec,
 };
+use nethical_protocol::decision::EnforcementMode;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::{Change, Member, MemberState, Topology};
@@ -200,4 +201,17 @@ fn a_tenant_cannot_bypass_the_approvers_of_a_hold_by_removing_it() {
 
     let items = BTreeMap::from([(Item::Hold(state.revision()), state.revision())]);
     assert_eq!([by, Author::cluster_wide(OWNER)].map(|by| removals(&state, &by, &items).len()), [0, 1]);
+}
+
+#[test]
+fn a_tenant_stays_listed_after_an_unrelated_edit_until_it_is_edited_after_the_revocation() {
+    let mut state = robbed();
+    let put = |spec: TenantSpec| ControlCommandV1::PutTenant { spec, wrapped_key: Vec::new() };
+    let mode = |mode| put(TenantSpec { mode: Some(mode), ..TenantSpec::named("bank") });
+    submit(&mut state, THIEF, mode(EnforcementMode::Observe));
+    submit(&mut state, OWNER, put(TenantSpec { text_search: Some(true), ..TenantSpec::named("bank") }));
+    assert_eq!(listed(&mut state, THIEF), ["settings of tenant bank: manual"]);
+
+    submit(&mut state, OWNER, mode(EnforcementMode::Enforce));
+    assert!(listed(&mut state, THIEF).is_empty());
 }
