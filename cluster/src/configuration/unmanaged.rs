@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use nethical_policy::default_bundle_text;
 use nethical_policy::layer::{self, Base, Layered, NO_BASE};
 use nethical_protocol::api::{Configuration, PolicySpec};
+use nethical_protocol::control::TenantSpec;
 
+use super::export;
 use super::plan::named;
 use crate::policy::layering::active_text;
 use crate::rules::view::ControlView;
@@ -20,6 +22,7 @@ pub(super) fn list(view: &ControlView, wanted: &Configuration, now_ns: u64) -> V
         items.push(named("policy", ""));
     }
     items.extend(wanted.policies.iter().filter_map(|policy| inherited_base(view, policy)));
+    items.extend(wanted.tenants.iter().flat_map(|tenant| omitted_settings(view, tenant)));
 
     let mut grants: BTreeMap<String, usize> = BTreeMap::new();
     for (_, grant) in view.grants().list(None) {
@@ -30,6 +33,27 @@ pub(super) fn list(view: &ControlView, wanted: &Configuration, now_ns: u64) -> V
     items.extend(grants.iter().map(|(tenant, count)| format!("{} ({count})", named("always-allow grants", tenant))));
     items.extend(view.blocklist().entries().iter().map(|entry| format!("blocked network {}", entry.network)));
     items
+}
+
+/// Names the settings of a tenant that `wanted` omits and that pruning keeps, unless a new tenant would get
+/// the same values.
+fn omitted_settings(view: &ControlView, wanted: &TenantSpec) -> Vec<String> {
+    let Some(stored) = view.stored_tenant(&wanted.tenant) else { return Vec::new() };
+    let current = export::tenant(&stored.spec);
+    let home = view.topology().and_then(|topology| topology.home(current.default_home_name()));
+    let usual_privacy = home.map(|home| home.spec.privacy_mode).unwrap_or_default();
+
+    let settings = [
+        ("agent_homes", wanted.agent_homes.is_none() && current.agent_homes.is_some_and(|rules| !rules.is_empty())),
+        (
+            "privacy_mode",
+            wanted.privacy_mode.is_none() && current.privacy_mode.is_some_and(|mode| mode != usual_privacy),
+        ),
+        ("retention", wanted.retention.is_none() && current.retention.is_some()),
+        ("tier_ages", wanted.tier_ages.is_none() && current.tier_ages.is_some()),
+    ];
+    let omitted = settings.into_iter().filter(|(_, is_omitted)| *is_omitted);
+    omitted.map(|(name, _)| named(&format!("setting {name}"), &wanted.tenant)).collect()
 }
 
 /// Names the base that a policy keeps from the active bundle, unless a new cluster would choose the same.

@@ -44,6 +44,11 @@ fn check_drift(machines: &Machines) {
     assert!(code == 1 && !printed.contains("no changes"), "{code}: {printed}");
     assert!(printed.contains("hold on tool `wire`") && printed.contains("hold on agent `a`"), "{printed}");
 
+    machines.ok("nethical tenant put shop --privacy-mode differential");
+    std::fs::write(machines.path("tenant.toml"), "[[tenants]]\ntenant = 'shop'\n").expect("written");
+    let printed = machines.ok("nethical apply -f tenant.toml --prune --diff");
+    assert!(printed.contains("never pruned: setting privacy_mode of tenant shop"), "{printed}");
+
     // The example has no policy for the cluster, and this one names no base.
     let printed = machines.ok("nethical apply -f example.toml --prune --diff");
     assert!(printed.contains("never pruned: policy of the cluster"), "{printed}");
