@@ -90,7 +90,9 @@ async fn create(reports: Arc<Reports>, asked: ReportRequest) -> Result<ReportVie
     facts.extend(logs.iter().map(|log| format!("log {} {} {}", log.origin, log.size, hex::encode(log.root))));
     let content =
         Document { cluster, tenant, home, from_ns, to_ns, made_ns, counts, lists, policies, logs, locations }.render();
-    Ok(ReportView { html: report::sign(&content, &facts, &signing::signers_named(signer, KEY_NAME)?) })
+    let signers = signing::signers_named(signer, KEY_NAME)?;
+    let generations = stats.rules.view().signing().generations();
+    Ok(ReportView { html: report::sign(&content, &facts, &generations, &signers) })
 }
 
 /// Returns the rows of [`Document::locations`] for the homes of `partitions`. A node that has yet to

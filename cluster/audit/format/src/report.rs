@@ -8,6 +8,7 @@
 //! nethical report v1
 //! signatures 1
 //! tenant shop                   metadata
+//! key <hex> <endorsement, hex>  one line per generation of the signing key, oldest first
 //! section head <SHA-256, hex>   one line per section, in order
 //!
 //! — nethical/report <base64>
@@ -24,12 +25,14 @@
 use nethical_protocol::sha256::Sha256;
 
 use crate::note::{KeyKind, Note, NoteError, Signer, VerifierKey};
+use crate::signing_keys::{Endorsement, Generation, Generations};
 
 /// The key name that the cluster uses to sign reports.
 pub const KEY_NAME: &str = "nethical/report";
 /// Maximum size in bytes of a report that can be verified.
 pub const REPORT_BYTES_MAX: usize = 64 * 1024 * 1024;
 const FORMAT: &str = "nethical report v1";
+const KEY_LINE: &str = "key ";
 const SECTION_START: &str = "<!--section ";
 const NOTE_START: &str = "<!--signed\n";
 const NOTE_END: &str = "-->\n";
@@ -86,10 +89,15 @@ fn encoded(value: &str) -> String {
     value.bytes().map(encode).collect()
 }
 
-/// Appends the signed manifest to `content`. Each signer must be named [`KEY_NAME`].
-pub fn sign(content: &str, facts: &[String], signers: &[Signer]) -> String {
+/// Appends the signed manifest to `content`. Each signer must be named [`KEY_NAME`]. The manifest
+/// lists the `generations`, so that an earlier key that has endorsed the signers verifies the report too.
+pub fn sign(content: &str, facts: &[String], generations: &Generations, signers: &[Signer]) -> String {
     let mut lines = vec![FORMAT.to_owned(), format!("signatures {}", signers.len())];
     lines.extend(facts.iter().map(|fact| encoded(fact)));
+    for Generation { public, endorsement, .. } in &generations.0 {
+        let endorsement = endorsement.map_or("-".to_owned(), |endorsement| hex::encode(endorsement.bytes()));
+        lines.push(format!("{KEY_LINE}{} {endorsement}", hex::encode(public)));
+    }
     lines.extend(sections(content).iter().map(|(name, digest)| format!("section {} {digest}", encoded(name))));
     let text = lines.join("\n") + "\n";
     let signatures: String = signers.iter().map(|signer| signer.line(&text)).collect();
@@ -104,13 +112,26 @@ pub fn renamed(keys: &[VerifierKey], name: &str) -> Vec<VerifierKey> {
     of_logs.filter_map(|key| VerifierKey::new(name, KeyKind::Log, *key.public()).ok()).collect()
 }
 
+/// Reads the keys and endorsements from a manifest, which need not have been verified yet.
+fn generations_in(note: &str) -> Generations {
+    let generation = |(number, line): (u32, &str)| {
+        let (public, endorsement) = line.split_once(' ')?;
+        let public = hex::decode(public).ok()?.try_into().ok()?;
+        let endorsement = hex::decode(endorsement).ok().and_then(|bytes| Endorsement::from_bytes(&bytes));
+        Some(Generation { number, public, since_leaf: 0, until_leaf: None, endorsement })
+    };
+    Generations((1..).zip(note.lines().filter_map(|line| line.strip_prefix(KEY_LINE))).filter_map(generation).collect())
+}
+
 /// Verifies a report and returns its manifest. A cluster signs its reports and all its logs with
-/// the same key pair, so `keys` may contain the key of any of its logs.
+/// the same key pair, so `keys` may contain the key of any of its logs, or a predecessor of that key.
 pub fn verify(file: &str, keys: &[VerifierKey]) -> Result<Manifest, ReportError> {
     let parts = file.strip_suffix(NOTE_END).and_then(|rest| rest.rsplit_once(NOTE_START));
     let (content, note) = parts.filter(|(_, note)| !note.contains(['<', '>'])).ok_or(ReportError::Unsigned)?;
+    let generations = generations_in(note);
     let note = Note::parse(note)?;
-    let mut lines = note.verify(&renamed(keys, KEY_NAME))?.lines();
+    let text = note.verify(&renamed(&generations.endorsed_by(keys), KEY_NAME))?;
+    let mut lines = text.lines().filter(|line| !line.starts_with(KEY_LINE));
     let count = format!("signatures {}", note.signatures().len());
     if lines.next() != Some(FORMAT) || lines.next() != Some(count.as_str()) {
         return Err(ReportError::Unsigned);
@@ -142,9 +163,13 @@ mod tests {
     const SPEND: &str = "<!--section spend-->4.20";
 
     fn report(seeds: &[u8]) -> String {
+        report_with(&Generations::default(), seeds)
+    }
+
+    fn report_with(generations: &Generations, seeds: &[u8]) -> String {
         let signer = |seed: &u8| Signer::from_seed(KEY_NAME, &[*seed; 32]).expect("a good name");
         let signers: Vec<Signer> = seeds.iter().map(signer).collect();
-        sign(&format!("<style></style>{TOTALS}{SPEND}"), &["tenant a-->\n".to_owned()], &signers)
+        sign(&format!("<style></style>{TOTALS}{SPEND}"), &["tenant a-->\n".to_owned()], generations, &signers)
     }
 
     fn key(seed: u8) -> [VerifierKey; 1] {
@@ -157,6 +182,21 @@ mod tests {
         assert_eq!(verify(&file, &key(1)).expect("it holds").facts, ["tenant a--%3E%0A"]);
         assert_eq!(verify(&file, &key(2)).expect("it holds").sections, ["head", "totals", "spend"]);
         assert_eq!(verify(&file, &key(3)), Err(ReportError::Signature(NoteError::NoKnownKey)));
+    }
+
+    #[test]
+    fn an_earlier_key_verifies_only_the_reports_of_a_key_that_it_has_endorsed() {
+        let generation = |seed: u8, endorser: Option<u8>| {
+            let public = *key(seed)[0].public();
+            let endorsement = endorser.map(|endorser| Endorsement::sign(&[endorser; 32], &public));
+            Generation { number: seed.into(), public, since_leaf: 0, until_leaf: None, endorsement }
+        };
+        let signed = |endorser| report_with(&Generations(vec![generation(1, None), generation(2, endorser)]), &[2]);
+
+        assert_eq!(verify(&signed(Some(1)), &key(1)).expect("it holds").facts, ["tenant a--%3E%0A"]);
+        for endorser in [None, Some(2)] {
+            assert_eq!(verify(&signed(endorser), &key(1)), Err(ReportError::Signature(NoteError::NoKnownKey)));
+        }
     }
 
     #[test]

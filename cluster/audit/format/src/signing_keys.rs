@@ -40,7 +40,7 @@ impl Endorsement {
         [self.0, self.1].concat()
     }
 
-    fn from_bytes(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (r, s) = bytes.split_first_chunk::<32>()?;
         Some(Self(*r, s.try_into().ok()?))
     }
