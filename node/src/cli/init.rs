@@ -242,6 +242,10 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
             second(wrong_ns)
         ))?;
     }
+    output::print_line(
+        "\nThe restored cluster has a new signing key, which the old key cannot endorse. Give your auditors and \
+         witnesses the output of `nethical audit key vkey`.",
+    )?;
     for reason in &report.earlier_holds {
         output::print_line(&format!(
             "\nA hold on all agents was already active before the restore. The command below also lifts that hold, \
