@@ -116,11 +116,12 @@ impl TargetArgs {
         self.protocol.unwrap_or(if quic { Protocol::Quic } else { Protocol::Http })
     }
 
-    /// Returns an administrative client for the first HTTP endpoint, or `None` if all endpoints use
-    /// QUIC.
+    /// Returns an administrative client for the first HTTP endpoint that is ready, or `None` if all
+    /// endpoints use QUIC.
     pub fn admin(&self) -> anyhow::Result<Option<Admin>> {
-        let first = self.endpoints().iter().find(|endpoint| !endpoint.starts_with("quic://"));
-        first.map(|endpoint| self.admin_for(endpoint)).transpose()
+        let endpoints = self.endpoints().iter().filter(|endpoint| !endpoint.starts_with("quic://"));
+        let nodes: Vec<Admin> = endpoints.map(|endpoint| self.admin_for(endpoint)).try_collect()?;
+        Ok((!nodes.is_empty()).then(|| Admin::first_ready(nodes)))
     }
 
     fn admin_for(&self, endpoint: &str) -> anyhow::Result<Admin> {
