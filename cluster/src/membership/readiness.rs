@@ -159,7 +159,8 @@ impl Membership {
         }
     }
 
-    /// Fails if this node is isolated, or if it has just started and an election is about to finish.
+    /// Fails if this node is isolated or unreachable, or if it has just started and an election is about
+    /// to finish.
     fn check_leaders(&self) -> Result<String, String> {
         // A replica remembers its last leader, and an extended revocation bound keeps the check of the
         // control group passing. Neither shows that the node is cut off.
@@ -178,7 +179,9 @@ impl Membership {
         let is_isolated = leaderless.len() == partitions.len() && !self.reaches_quorum(GroupId::CONTROL);
         let is_starting = self.env.clock.now().saturating_sub(self.started.0) < FIRST_ELECTION_WAIT
             && leaderless.iter().any(|replica| !replica.has_had_leader() && self.reaches_quorum(replica.group.id()));
-        if is_isolated || is_starting || probe::planted("leaderless-partition-fails-readiness") {
+        // The partition may have a leader that cannot connect to this node.
+        let is_unreachable = self.check_inbound().is_err();
+        if is_isolated || is_starting || is_unreachable || probe::planted("leaderless-partition-fails-readiness") {
             return Err(detail);
         }
         Ok(format!("{detail}; run `nethical status`"))
