@@ -49,13 +49,13 @@ fn is_given_up(seed: u64) -> Plan {
     draft.at(7_000, 16_000, stop(0, "split.staged", 1, 22_000)).at(7_000, 16_000, wait("split.loaded", 18_000)).done()
 }
 
-/// Builds a plan in which the first new partition, on nodes 1, 3 and 5, cannot be bootstrapped. Node 5
+/// Builds a plan in which the first new partition, on nodes 1, 2 and 3, cannot be bootstrapped. Node 2
 /// learns of the partition late. By then, the log of node 1 is corrupt, and node 1 cannot rule out
 /// that the partition has already run.
 fn cannot_bootstrap(seed: u64) -> Plan {
     one_partition(seed)
         .order(7_000, AdminOpKind::Join)
-        .at(8_300, 2_500, Fault::Gray { from: vec![2, 3, 4], to: vec![5], delay_ms: 2_500 })
+        .at(8_300, 2_500, Fault::Gray { from: vec![3, 4, 5], to: vec![2], delay_ms: 2_500 })
         .at(9_500, 200, Fault::Rot { node: 1, file: "wal".to_owned() })
         .done()
 }
