@@ -48,7 +48,7 @@ fn second_region_grows(seed: u64) -> Plan {
         fleet.spares = 2;
         fleet.zones = ["a", "b", "a", "b", "c"].map(str::to_owned).into();
     });
-    draft.order(7_000, AdminOpKind::Join).order(7_100, AdminOpKind::Join).done()
+    draft.order(7_000, AdminOpKind::Join).order(12_100, AdminOpKind::Join).done()
 }
 
 /// Builds a plan in which a home with three zones is cut off from the control group's majority, and
