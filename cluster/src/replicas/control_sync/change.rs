@@ -45,7 +45,8 @@ use crate::replicas::leaders::{
     CALL_TIMEOUT, confirmed_control_leader, control_leader, read_leader, update_control_leader_hint,
 };
 use crate::runtime::cbor::encoded_bytes;
-use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
+use crate::runtime::message::Message;
+use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT, RpcRequest};
 
 /// Maximum time to wait for all partitions to apply a change before reporting the change as
 /// pending.
@@ -425,14 +426,19 @@ fn check_change_size(request: &ChangeRequestV1) -> Result<(), Problem> {
 }
 
 /// Sends a change to the control group's leader on another node. Returns `outcome-unknown` if the
-/// request may have been delivered but no response arrived.
+/// request may have been processed but no valid response arrived.
 async fn forward_change(client: &ControlClient, leader: NodeId, request: &ChangeRequestV1) -> ChangeResponseV1 {
-    let call = client.rpc.call(leader, request, ACK_TIMEOUT + CALL_TIMEOUT);
+    // `Rpc::call` does not distinguish an empty response from an undecodable one.
+    let call = client.rpc.send(
+        leader,
+        ChangeRequestV1::LANE,
+        ChangeRequestV1::KIND,
+        request.to_bytes(),
+        request.relay_scope(),
+        ACK_TIMEOUT + CALL_TIMEOUT,
+    );
     match client.replicas.while_leading(GroupId::CONTROL, leader, call).await {
-        Some(Ok(Some(response))) => response,
-        Some(Err(TransportError::Lost { reason, .. })) => Err(Problem::new(Code::OutcomeUnknown, reason).into()),
-        // The request was not sent, or the response was empty or undecodable. Try another node.
-        Some(_) => Err(LeaderError::NotLeader(None)),
+        Some(result) => decode_change_response(result),
         None => {
             update_control_leader_hint(&client.replicas, Some(leader), None);
             Err(Problem::new(
@@ -443,6 +449,23 @@ async fn forward_change(client: &ControlClient, leader: NodeId, request: &Change
             .into())
         }
     }
+}
+
+/// Converts the result of forwarding a change. `NotLeader` causes the change to be sent again, so it
+/// is returned only if the receiver certainly did not propose the change. Some changes, such as a
+/// policy rollback, are not idempotent.
+fn decode_change_response(result: Result<Bytes, TransportError>) -> ChangeResponseV1 {
+    let detail = match result {
+        Err(TransportError::NotSent { .. }) => return Err(LeaderError::NotLeader(None)),
+        Err(TransportError::Lost { reason, .. }) => reason,
+        // A node sends an empty response if it did not pass the request to a handler.
+        Ok(bytes) if bytes.is_empty() => return Err(LeaderError::NotLeader(None)),
+        Ok(bytes) => match ChangeResponseV1::from_bytes(&bytes) {
+            Ok(response) => return response,
+            Err(_) => "cannot decode the response of the control group's leader".to_owned(),
+        },
+    };
+    Err(Problem::new(Code::OutcomeUnknown, detail).into())
 }
 
 /// Replaces the names in a legal hold with keyed ids. The data subject's name must not leave the
@@ -624,5 +647,20 @@ mod tests {
         };
         assert_eq!(check_change_size(&request(nethical_protocol::limits::POLICY_BYTES_MAX)), Ok(()));
         assert_eq!(check_change_size(&request(ENTRY_BYTES_MAX)).map_err(|problem| problem.code), Err(Code::TooLarge));
+    }
+
+    #[test]
+    fn a_change_is_sent_again_only_if_it_was_certainly_not_proposed() {
+        let to = NodeId(2);
+        let redirect: ChangeResponseV1 = Err(LeaderError::NotLeader(Some(3)));
+        assert_eq!(decode_change_response(Ok(redirect.to_bytes())), redirect);
+        for result in [Ok(Bytes::new()), Err(TransportError::NotSent { to, reason: String::new() })] {
+            assert_eq!(decode_change_response(result), Err(LeaderError::NotLeader(None)));
+        }
+
+        for result in [Ok(Bytes::from_static(b"\xff")), Err(TransportError::Lost { to, reason: String::new() })] {
+            let response = decode_change_response(result);
+            assert!(matches!(response, Err(LeaderError::Problem(problem)) if problem.code == Code::OutcomeUnknown));
+        }
     }
 }
