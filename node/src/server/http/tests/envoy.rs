@@ -99,14 +99,20 @@ async fn tool_calls_are_decided_by_tool_name_and_denials_are_readable_by_the_mod
     let failed = check(&rig, post("", &[])).await;
     assert!(matches!(failed.http_response, Some(HttpResponse::ErrorResponse(_))), "no decision was made: {failed:?}");
     assert_eq!(denial(check(&rig, post("", &[])).await).status, Some(HttpStatus { code: 429 }));
-    let unread = check(&rig, post("", &[("mcp-method", "tools/call")])).await;
-    assert!(
-        matches!(unread.http_response, Some(HttpResponse::ErrorResponse(_))),
-        "a call may be in the body that is not here"
-    );
     for (media, encoding) in [("application/json", "gzip"), ("application/JSON; charset=utf-7", "")] {
         let encoded = check(&rig, post("x", &[("content-type", media), ("content-encoding", encoding)])).await;
         assert_eq!(denial(encoded).status, Some(HttpStatus { code: 415 }));
+    }
+}
+
+/// With `failure_mode_allow`, Envoy would forward the request after an error.
+#[tokio::test]
+async fn an_incomplete_body_gets_a_denial_instead_of_an_error() {
+    let rig = rig(Scripted::with_decisions(vec![])).await;
+    let truncated = post(&CALL[..20], &[("content-type", "application/json"), ("x-envoy-auth-partial-body", "true")]);
+    let missing = post("", &[("mcp-method", "tools/call")]);
+    for request in [truncated, missing] {
+        assert_eq!(denial(check(&rig, request).await).status, Some(HttpStatus { code: 400 }));
     }
 }
 

@@ -49,10 +49,12 @@ pub async fn check(call: Call, request: CheckRequest) -> Result<CheckResponse, P
         ));
     };
 
+    // Deny a request that cannot be checked instead of returning an error, after which Envoy may be
+    // configured to allow it.
     let body = if http.raw_body.is_empty() { http.body.as_bytes() } else { &http.raw_body };
     if is_body_incomplete(http, body) {
         let detail = "Envoy did not send the complete body: enable with_request_body and disallow partial messages";
-        return Ok(error_response(&Problem::new(Code::MalformedRequest, detail)));
+        return Ok(denied_response(http_denial(400, detail), GrpcCode::PermissionDenied));
     }
     if !body.is_empty() && is_encoded(http) {
         return Ok(denied_response(
@@ -61,8 +63,6 @@ pub async fn check(call: Call, request: CheckRequest) -> Result<CheckResponse, P
         ));
     }
 
-    // Deny a malformed request instead of returning an error, after which Envoy may be configured
-    // to allow it.
     let host = match host_name(&http.host) {
         Ok(host) => host,
         Err(problem) => return Ok(denied_response(http_denial(400, &problem.to_string()), GrpcCode::PermissionDenied)),
@@ -189,7 +189,7 @@ fn check_response(enforced: &EnforcedDecision, tool: Option<&mcp::McpCall<'_>>) 
 }
 
 /// Builds the error response for a request that could not be decided. Envoy then refuses the
-/// request.
+/// request, unless `failure_mode_allow` is set.
 fn error_response(problem: &Problem) -> CheckResponse {
     let text = problem.to_string();
     let response = HttpResponse::Error(http_denial(503, &text));
