@@ -191,6 +191,8 @@ async fn verify_log(
             },
             Err(error) => return Err(error),
         };
+        // A failure may have been temporary, so the page size grows again after each success.
+        page_size = (page_size * 2).min(PAGE_LEAVES);
 
         if let Some(lost) = page.lost_records.first() {
             let skipped = match log.gap_tiles(lost, checkpoint.size) {
@@ -393,7 +395,15 @@ impl LogVerifier {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use nethical_audit::note::Signer;
+    use nethical_protocol::api::RawLeaves;
+    use parking_lot::Mutex;
+    use reqwest::StatusCode;
+
     use super::*;
+    use crate::serve::{Response, respond, serve};
 
     fn leaf(group: u32, leaf_index: u64) -> String {
         let event = LeafEvent::Control { from_rev: 0, to_rev: 1 };
@@ -469,5 +479,51 @@ mod tests {
         assert_eq!(parse_origin("demo/p/17/1"), Some((17, 1)));
         assert_eq!(parse_origin("demo/17/1"), None);
         assert_eq!(parse_origin("x"), None);
+    }
+
+    /// Responds to a request for leaves of partition 3, and records its page size. The first request
+    /// fails.
+    fn serve_page(query: &str, page_sizes: &mut Vec<u64>) -> Response {
+        let parameter = |prefix: &str| -> u64 {
+            let value = query.split('&').find_map(|pair| pair.strip_prefix(prefix));
+            value.expect("a parameter").parse().expect("a number")
+        };
+        let from = parameter("from=");
+        let count = parameter("count=");
+        page_sizes.push(count);
+        if page_sizes.len() == 1 {
+            return respond(StatusCode::SERVICE_UNAVAILABLE, "application/json", r#"{"code":"no-quorum"}"#);
+        }
+
+        let leaves = (from..from + count).map(|index| leaf(3, index)).collect();
+        let page = RawLeaves { from, leaves, bodies: Vec::new(), lost_records: Vec::new() };
+        respond(StatusCode::OK, "application/json", serde_json::to_string(&page).expect("JSON"))
+    }
+
+    #[tokio::test]
+    async fn the_page_size_recovers_after_a_temporary_failure() {
+        let mut whole = LogVerifier::new(3);
+        (0..2_500).for_each(|index| whole.append(&leaf(3, index), None).expect("a leaf"));
+        let origin = "demo/p/3/1";
+        let signer = Signer::from_private_key(origin, &[7; 32]).expect("a valid name");
+        let note = Checkpoint { origin: origin.to_owned(), size: whole.entries, root: whole.tree.root() }.sign(&signer);
+        let keys = LogKeys { all: Vec::new(), active: vec![signer.verifier_key()], generations: Default::default() };
+
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("an address").to_string();
+        let admin = AdminClient::new(&address, None).expect("an address").anonymous();
+        let page_sizes = Arc::new(Mutex::new(Vec::<u64>::new()));
+        let recorded = page_sizes.clone();
+        tokio::spawn(serve::<(), _>(listener, 8, move |request| {
+            std::future::ready(match request.uri().query() {
+                Some(query) => serve_page(query, &mut recorded.lock()),
+                None => respond(StatusCode::OK, "text/plain", note.clone()),
+            })
+        }));
+
+        let failure = verify_log(&admin, &mut LogVerifier::new(3), &keys, &mut Retries::default()).await;
+
+        assert_eq!(failure.expect("the log is readable"), None);
+        assert_eq!(*page_sizes.lock(), [1_000, 500, 1_000, 1_000]);
     }
 }
