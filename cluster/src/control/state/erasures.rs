@@ -11,7 +11,7 @@ use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::ERASURES_OPEN_MAX;
 
 use super::table::Table;
-use super::{ControlState, ErasureV1, EventV1, check_length, invalid, legal_holds};
+use super::{ControlState, ErasureV1, EventV1, check_length, check_tenant, invalid, legal_holds};
 
 /// The open erasures, keyed by the revision that requested them.
 pub type OpenErasures = Table<ControlRevision, ErasureV1>;
@@ -20,15 +20,13 @@ pub type OpenErasures = Table<ControlRevision, ErasureV1>;
 /// new event, because it also covers the records written since the previous erasure.
 pub(super) fn open(state: &ControlState, erasure: &ErasureV1) -> Result<Option<EventV1>, Problem> {
     check_length("the reason", &erasure.reason)?;
+    check_tenant(state, &erasure.tenant)?;
     if state.open_erasures().len() >= ERASURES_OPEN_MAX {
         let advice = "restore the unavailable nodes that they are waiting for";
         return Err(invalid(format!("too many erasures are in progress ({ERASURES_OPEN_MAX}); {advice}")));
     }
     legal_holds::check_erasure(state, erasure)?;
-    match state.stored_tenant(&erasure.tenant).is_some() {
-        true => Ok(Some(EventV1::SubjectErased(ErasureV1 { at_ns: state.now_ns(), ..erasure.clone() }))),
-        false => Err(invalid(format!("there is no tenant {:?}", erasure.tenant))),
-    }
+    Ok(Some(EventV1::SubjectErased(ErasureV1 { at_ns: state.now_ns(), ..erasure.clone() })))
 }
 
 /// Returns the event that closes the open erasures among `ids`, or `None` if none of them is open.
@@ -41,6 +39,7 @@ pub(super) fn close(state: &ControlState, ids: &[ControlRevision]) -> Option<Eve
 #[cfg(test)]
 mod tests {
     use nethical_protocol::control::{Author, TenantSpec};
+    use nethical_protocol::error::Code;
     use nethical_protocol::ids::KeyedId;
 
     use super::*;
@@ -100,5 +99,18 @@ mod tests {
         let close = || ControlCommandV1::CloseErasures(vec![last, last, ControlRevision(1)]);
         assert!(submit(&mut state, close()).is_some() && submit(&mut state, close()).is_none());
         assert!(erase(&mut state).is_some() && erase(&mut state).is_none());
+    }
+
+    #[test]
+    fn an_erasure_in_an_unknown_tenant_is_refused_with_unknown_tenant() {
+        let erasure = ErasureV1 {
+            tenant: "bonk".to_owned(),
+            subject: KeyedId::NONE,
+            is_person: true,
+            unrelated_holds: Vec::new(),
+            reason: String::new(),
+            at_ns: 0,
+        };
+        assert_eq!(open(&with_tenant(), &erasure).err().map(|problem| problem.code), Some(Code::UnknownTenant));
     }
 }
