@@ -189,15 +189,25 @@ async fn propose_hold_command(
             let (leaf, _) = holds.reader.leaf(log.group, *leaf_index).await?;
             Ok((DecisionId { log, leaf_index: *leaf_index }, approvals_needed_in(&leaf)))
         }
-        OutcomeV1::Stale(_) | OutcomeV1::UnknownTenant | OutcomeV1::SlotElsewhere => Err(LeaderError::NotLeader(None)),
-        other => Err(Problem::new(
-            Code::RequestConflict,
-            format!(
-                "internal error: unexpected outcome of placing or \
-            lifting the hold: {other:?}"
-            ),
-        )
-        .into()),
+        other => Err(outcome_error(other)),
+    }
+}
+
+/// Converts the outcome of a hold command that was not executed into an error.
+fn outcome_error(outcome: &OutcomeV1) -> LeaderError {
+    match outcome {
+        OutcomeV1::Stale(_) | OutcomeV1::UnknownTenant | OutcomeV1::SlotElsewhere => LeaderError::NotLeader(None),
+        // The ledger places a hold regardless of the request's age, so this request lifts one.
+        OutcomeV1::TooOld { .. } => {
+            let detail = "the request to lift the hold is too old to be checked for duplicates; if the hold is still \
+                active, lift it again";
+            Problem::new(Code::RequestTooOld, detail).into()
+        }
+        // This includes `Conflict`, because the request id is random and not chosen by the caller.
+        other => {
+            let detail = format!("unexpected outcome of placing or lifting the hold: {other:?}");
+            Problem::new(Code::Internal, detail).into()
+        }
     }
 }
 
@@ -207,5 +217,21 @@ fn approvals_needed_in(leaf: &LeafV1) -> u8 {
     match &leaf.event {
         LeafEvent::HoldPlaced(hold) | LeafEvent::HoldLifted(hold) => hold.missing_approvers,
         _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_hold_command_is_not_reported_as_a_request_conflict() {
+        let code = |outcome: OutcomeV1| match outcome_error(&outcome) {
+            LeaderError::Problem(problem) => Some(problem.code),
+            LeaderError::NotLeader(_) => None,
+        };
+        assert_eq!(code(OutcomeV1::NoEffect), Some(Code::Internal));
+        assert_eq!(code(OutcomeV1::TooOld { low_water_ms: 1 }), Some(Code::RequestTooOld));
+        assert_eq!(code(OutcomeV1::SlotElsewhere), None);
     }
 }
