@@ -62,14 +62,18 @@ pub struct CallParser {
     name: Option<String>,
     /// The arguments as one JSON object, or an empty string if there are none yet.
     arguments: String,
-    depth: u8,
 }
 
 impl CallParser {
     /// Removes and parses all fields in `fields` that describe the call.
     pub fn take_call_fields(&mut self, fields: &mut JsonFields<'_>) -> Result<(), Problem> {
+        self.take_nested_call_fields(fields, 0)
+    }
+
+    /// Like [`CallParser::take_call_fields`], for an object that is inside `depth` wrappers.
+    fn take_nested_call_fields(&mut self, fields: &mut JsonFields<'_>, depth: u8) -> Result<(), Problem> {
         fields.add_known_names(&["name", "args"]);
-        self.take_markers_and_ids(fields)?;
+        Self::take_markers_and_ids(fields, depth)?;
         for (name, raw) in fields.take_where(|name, _| is_one_of(name, &NAME_FIELDS)) {
             self.set_name(parse_field(&fields.path(&name), raw)?)?;
         }
@@ -80,7 +84,7 @@ impl CallParser {
             let is_wrapper =
                 is_one_of(&name, &WRAPPER_FIELDS) || (is_one_of(&name, &["params"]) && self.is_mcp_call(raw));
             if is_wrapper {
-                self.parse_wrapper(&path, raw)?;
+                self.parse_wrapper(&path, raw, depth + 1)?;
             } else {
                 self.read_arguments(&path, (name, raw))?;
             }
@@ -118,7 +122,7 @@ impl CallParser {
 
     /// Validates and discards the fields that only mark an object as a tool call or contain its id.
     /// See [`MARKER_FIELDS`] and [`ID_FIELDS`].
-    fn take_markers_and_ids(&self, fields: &mut JsonFields<'_>) -> Result<(), Problem> {
+    fn take_markers_and_ids(fields: &mut JsonFields<'_>, depth: u8) -> Result<(), Problem> {
         let accepted_values = |name: &str| {
             MARKER_FIELDS
                 .iter()
@@ -136,7 +140,7 @@ impl CallParser {
             }
         }
 
-        let is_call = self.depth > 0 || !markers.is_empty();
+        let is_call = depth > 0 || !markers.is_empty();
         let ids = fields
             .take_where(|name, _| is_one_of(name, &ID_FIELDS) || (is_call && is_one_of(name, &AMBIGUOUS_ID_FIELDS)));
         ids.into_iter().try_for_each(|(name, raw)| check_id(&fields.path(&name), raw))
@@ -154,11 +158,10 @@ impl CallParser {
     }
 
     /// Parses a field that wraps a call, such as `function` or `tool_calls`. Its value is the tool
-    /// name, one call, or a list of at most one call.
-    fn parse_wrapper(&mut self, path: &str, raw: &RawValue) -> Result<(), Problem> {
-        self.depth += 1;
+    /// name, one call, or a list of at most one call. `depth` is 1 for an outermost wrapper.
+    fn parse_wrapper(&mut self, path: &str, raw: &RawValue, depth: u8) -> Result<(), Problem> {
         let text = raw.get();
-        if self.depth > WRAPPER_DEPTH_MAX {
+        if depth > WRAPPER_DEPTH_MAX {
             return Err(malformed_request(format!("{path}: the tool call is nested too deeply")));
         }
         if text.starts_with('"') {
@@ -172,7 +175,7 @@ impl CallParser {
         }
         calls.into_iter().try_for_each(|call| {
             let mut inner = JsonFields::parse(path, call.get())?;
-            self.take_call_fields(&mut inner)?;
+            self.take_nested_call_fields(&mut inner, depth)?;
             // MCP's `_meta` is passed to the tool, so it is kept as an argument.
             let meta = inner.take_where(|name, _| name == "_meta");
             self.merge_arguments(&to_json_object(&meta))?;

@@ -162,3 +162,15 @@ fn deeply_nested_wrappers_are_rejected() {
     let deep = format!(r#"{{{IDENTITY_FIELDS},{}"name":"n"{}}}"#, r#""function":{"#.repeat(60), "}".repeat(60));
     assert!(error_of(&deep).ends_with("the tool call is nested too deeply"));
 }
+
+#[test]
+fn sibling_wrappers_do_not_count_as_nested() {
+    let wrappers = r#""function":"n","function_call":"n","tool_call":"n","tool_use":"n","tool_calls":[{"name":"n"}]"#;
+    assert_eq!(read_as(&format!("{{{IDENTITY_FIELDS},{wrappers}}}"), Strictness::Native).name, "n");
+}
+
+#[test]
+fn a_wrapper_in_the_action_does_not_make_a_top_level_id_a_call_id() {
+    let text = format!(r#"{{{IDENTITY_FIELDS},"id":"1","action":{{"function":{{"name":"n"}}}}}}"#);
+    assert!(error_of(&text).starts_with("unknown field `id`"));
+}
