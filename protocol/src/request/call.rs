@@ -55,6 +55,9 @@ const ID_BYTES_MAX: usize = 128;
 /// Maximum nesting depth of wrappers. For example, OpenAI's `tool_calls` with `function` inside has
 /// two levels.
 const WRAPPER_DEPTH_MAX: u8 = 4;
+/// Maximum number of objects that are merged into a call's arguments. Each merge parses all earlier
+/// arguments again, so the work would otherwise be quadratic in the size of the request.
+const ARGUMENT_MERGES_MAX: u8 = 16;
 
 /// Accumulates the tool name and arguments of a call during parsing.
 #[derive(Debug, Default)]
@@ -62,6 +65,7 @@ pub struct CallParser {
     name: Option<String>,
     /// The arguments as one JSON object, or an empty string if there are none yet.
     arguments: String,
+    argument_merges: u8,
 }
 
 impl CallParser {
@@ -212,6 +216,13 @@ impl CallParser {
         if arguments == "{}" {
             return Ok(());
         }
+        if self.argument_merges == ARGUMENT_MERGES_MAX {
+            return Err(malformed_request(format!(
+                "the arguments are spread over more than {ARGUMENT_MERGES_MAX} fields: put them all in `args`"
+            )));
+        }
+
+        self.argument_merges += 1;
         self.arguments = if self.arguments.is_empty() {
             arguments.to_owned()
         } else {

@@ -174,3 +174,15 @@ fn a_wrapper_in_the_action_does_not_make_a_top_level_id_a_call_id() {
     let text = format!(r#"{{{IDENTITY_FIELDS},"id":"1","action":{{"function":{{"name":"n"}}}}}}"#);
     assert!(error_of(&text).starts_with("unknown field `id`"));
 }
+
+#[test]
+fn arguments_that_are_spread_over_too_many_fields_are_rejected() {
+    let with_fields = |count: usize| {
+        let fields: Vec<_> =
+            (0..count).map(|index| format!(r#""args{}":{{"k{index}":1}}"#, "_".repeat(index))).collect();
+        format!(r#"{{{IDENTITY_FIELDS},"name":"n",{}}}"#, fields.join(","))
+    };
+
+    assert_eq!(read_as(&with_fields(16), Strictness::Native).name, "n");
+    assert!(error_of(&with_fields(17)).contains("more than 16 fields"));
+}
