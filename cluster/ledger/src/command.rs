@@ -494,9 +494,6 @@ pub struct BillingV1 {
     pub price: Option<Box<Price>>,
     /// The model's entry in the built-in prices.
     pub listing: Option<Box<Listing>>,
-    /// Whether the reservation is charged if it expires, on the assumption that the action has
-    /// probably run.
-    pub is_charged_on_expiry: bool,
     /// The amounts to charge on expiry, by unit. They never exceed the reserved amounts. If a unit
     /// is not listed, its full reserved amount is charged.
     pub expiry_charges: Vec<(KeyedId, u64)>,

@@ -317,8 +317,7 @@ pub enum ReservationOutcomeV1 {
     Committed = 0,
     /// All units were returned.
     Released = 1,
-    /// The reservation expired without a settlement. Its units were either returned, or charged as
-    /// an estimate.
+    /// The reservation expired without a settlement. An estimate was charged.
     Expired = 2,
     /// A settlement arrived after expiry, and its actual usage replaced the amount charged at
     /// expiry.

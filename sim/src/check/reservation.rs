@@ -1,6 +1,6 @@
 //! Checks that every reservation is closed exactly once. It is closed when its client settles it by
 //! reporting the actual usage, or when it expires. It must not expire before its time to live has
-//! passed.
+//! passed. An expiry charges the reserved tokens, and one late settlement may correct that charge.
 //!
 //! The log must contain every settlement that was acknowledged to a client, and no reservation may
 //! stay open indefinitely. Concurrency limits and lifetime caps must be respected across all
@@ -25,6 +25,8 @@ const CLOCK_SKEW_NS: u64 = 2 * CLOCK_ERROR_MS_MAX * 1_000_000;
 const EXPIRY_DELAY_NS_MAX: u64 = 10_000_000_000;
 const COMMITTED: u8 = 0;
 const RELEASED: u8 = 1;
+const EXPIRED: u8 = 2;
+const LATE: u8 = ReservationLeaf::LATE;
 
 /// A reservation in the log.
 struct LoggedReservation {
@@ -79,7 +81,9 @@ fn replay_log(
         };
         violations.extend(check_closing_leaf(input, group, leaf.leaf_index, leaf.now_ns, closing, reservation));
         let used = closing.costs.first().map_or(0, |(_, _, used)| *used);
-        reservation.closure = Some((leaf.now_ns, closing.outcome, used));
+        // A reservation that is settled late stopped being active when it expired.
+        let closed_at_ns = reservation.closure.map_or(leaf.now_ns, |(at_ns, ..)| at_ns);
+        reservation.closure = Some((closed_at_ns, closing.outcome, used));
     }
     let last_ns = log.leaves.last().map_or(0, |leaf| leaf.now_ns);
     for ((_, index), reservation) in reservations.range((group, 0)..=(group, u64::MAX)) {
@@ -91,8 +95,8 @@ fn replay_log(
     }
 }
 
-/// Checks the leaf that closes a reservation. The reservation must not have been closed before, a
-/// settlement must match a client's request, and an expiry must not be early.
+/// Checks the leaf that closes a reservation. Only a late settlement may follow an earlier closure,
+/// a settlement must match a client's request, and an expiry must not be early or refund tokens.
 fn check_closing_leaf(
     input: &CheckInput<'_>,
     group: GroupId,
@@ -103,7 +107,11 @@ fn check_closing_leaf(
 ) -> Option<String> {
     let position = format!("leaf {index} of partition {group}");
     let (reserved, used) = closing.costs.first().map_or((0, 0), |(_, reserved, used)| (*reserved, *used));
-    if reservation.closure.is_some() {
+    let follows_expiry = matches!(reservation.closure, Some((_, EXPIRED, _)));
+    if closing.outcome == LATE && !follows_expiry {
+        return Some(format!("{position} is a late settlement that does not follow an expiry"));
+    }
+    if closing.outcome != LATE && reservation.closure.is_some() {
         return Some(format!(
             "{position} ends the reservation made at leaf {}, which had already ended",
             closing.decision_leaf_index
@@ -113,10 +121,10 @@ fn check_closing_leaf(
         return Some(format!("{position} records {reserved} reserved tokens; expected {}", reservation.tokens));
     }
     let matches_outcome = |settlement: &ActionOutcome| match settlement {
-        ActionOutcome::Released => closing.outcome == RELEASED,
+        ActionOutcome::Released => matches!(closing.outcome, RELEASED | LATE) && used == 0,
         ActionOutcome::Reported(_) => false,
         ActionOutcome::Used(amounts) => {
-            closing.outcome == COMMITTED && amounts.iter().any(|(_, amount)| *amount == used)
+            matches!(closing.outcome, COMMITTED | LATE) && amounts.iter().any(|(_, amount)| *amount == used)
         }
     };
     let settlement = input.history.settlements();
@@ -125,12 +133,13 @@ fn check_closing_leaf(
         is_this_reservation(id) && attempts.iter().any(|settlement| matches_outcome(&settlement.outcome))
     });
     match closing.outcome {
-        COMMITTED | RELEASED => {
+        COMMITTED | RELEASED | LATE => {
             (!was_reported).then(|| format!("{position} settles {used} tokens that no client reported"))
         }
         _ if now_ns < reservation.from_ns + reservation.ttl_ns => {
             Some(format!("{position} expires a reservation too early"))
         }
+        _ if used != reserved => Some(format!("{position} expires {reserved} reserved tokens, but charges {used}")),
         _ => None,
     }
 }
@@ -145,8 +154,8 @@ fn check_acknowledged(
         let closure = reservations.get(&(id.log.group, id.leaf_index)).and_then(|reservation| reservation.closure);
         for settlement in settlements.iter().filter(|settlement| settlement.is_confirmed) {
             let is_logged = match (&settlement.outcome, closure) {
-                (ActionOutcome::Released, Some((_, RELEASED, _))) => true,
-                (ActionOutcome::Used(amounts), Some((_, COMMITTED, used))) => {
+                (ActionOutcome::Released, Some((_, RELEASED | LATE, 0))) => true,
+                (ActionOutcome::Used(amounts), Some((_, COMMITTED | LATE, used))) => {
                     amounts.iter().any(|(_, amount)| *amount == used)
                 }
                 _ => false,

@@ -70,8 +70,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "no-phantom-reservations",
-        description: "Clients and leaders fail between reservation and settlement, and all reserved units must be \
-               released on time.",
+        description: "Clients and leaders fail between reservation and settlement, and every reservation must \
+               end on time.",
         expected: Expected::Pass,
         expected_events: &["a reservation expired", "a duplicate settlement returned the recorded response"],
         bounds: RELAXED_BOUNDS,

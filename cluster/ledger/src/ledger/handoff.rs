@@ -34,7 +34,7 @@
 //!   are full.
 //! - A slot does not move while it has a live reservation, or an approval that is pending or
 //!   granted. Their ids are positions in the source's audit log, which would mean nothing to the
-//!   receiver.
+//!   receiver. An overdue reservation does not prevent the move, and its charge becomes final.
 //! - Some state always stays with the source: leases, the counters from which the source grants
 //!   leases, the encryption keys of audit bodies, and finished reservations and approvals.
 
@@ -67,7 +67,8 @@ impl Ledger {
     pub fn movable_slots(&self, offered: &[Slot]) -> Vec<Slot> {
         let mut movable: BTreeSet<Slot> = offered.iter().copied().filter(|slot| self.owns(*slot)).collect();
         let open = self.approvals.iter().filter(|(_, approval)| approval.state.is_open()).map(|(key, _)| key.slot);
-        for slot in self.reservations.iter().map(|(key, _)| key.slot).chain(open) {
+        let live = self.reservations.iter().filter(|(_, reservation)| !reservation.is_overdue).map(|(key, _)| key.slot);
+        for slot in live.chain(open) {
             movable.remove(&slot);
         }
         movable.into_iter().collect()
@@ -193,6 +194,8 @@ impl Ledger {
     /// Moves the state of `slots`, which must be sorted, into a separate ledger. The returned
     /// ledger lists the slots in `ownership.adopted`.
     pub(super) fn split_off(&mut self, id: u64, slots: &[Slot]) -> Self {
+        self.discard_overdue_reservations(slots);
+
         let own_group = GroupId(self.group);
         let is_moved = |slot: Slot| slots.binary_search(&slot).is_ok();
         let mut part = Self::with_bounds(self.group, self.dedup.bounds);

@@ -4,17 +4,16 @@
 //! - A commit replaces the reserved units with the actual usage. If the client reports no usage for
 //!   one of the reserved costs, that cost is charged in full. Usage up to the reserved amount
 //!   counts at the time of the decision. Any excess counts at the time of the settlement.
-//! - A release or an expiry refunds the reserved units. A refund never leaves more quota than there
-//!   would have been without the reservation (see [`crate::quota::bucket::Meter::refunded`]).
-//! - If a reservation is for money or for a model call, its expiry charges an estimate instead of
-//!   refunding it. The reservation is then *overdue* for an hour, during which a late settlement
-//!   replaces that charge.
+//! - A release refunds the reserved units. A refund never leaves more quota than there would have
+//!   been without the reservation (see [`crate::quota::bucket::Meter::refunded`]).
+//! - An expiry charges an estimate, because the action has probably run. The reservation is then
+//!   *overdue* for an hour, during which a late settlement replaces that charge.
 //! - When a reservation ends, a record of how it ended is stored in the request deduplication
 //!   table. Repeating the same settlement yields a duplicate, and a different settlement yields a
 //!   conflict. Both outcomes refer to the audit leaf that recorded the end, even if the reservation
 //!   expired. Once the record has left the table, the reservation is reported as unknown.
 
-use nethical_protocol::ids::KeyedId;
+use nethical_protocol::ids::{KeyedId, Slot};
 use nethical_protocol::limits::{LIMITS_MATCHING_MAX, RESERVATION_GRACE_S};
 
 use super::expire::Timer;
@@ -104,20 +103,15 @@ impl Ledger {
         self.next_leaf += 1;
         let tenant = reservation.agent.tenant;
 
-        let is_charged = reservation.billing.is_charged_on_expiry;
         let release = SettleV1::release(key.slot, tenant, key.leaf_index, EXPIRED_MAC);
-        let settlement = if is_charged {
-            let basis = CostBasisV1 { source: reservation.billing.source, is_estimated: true };
-            SettleV1 { is_release: false, used: reservation.billing.expiry_charges.clone(), basis, ..release }
-        } else {
-            release
-        };
+        let basis = CostBasisV1 { source: reservation.billing.source, is_estimated: true };
+        let settlement =
+            SettleV1 { is_release: false, used: reservation.billing.expiry_charges.clone(), basis, ..release };
         let settled = self.close_reservation(key, &reservation, ReservationOutcomeV1::Expired, &settlement);
         self.expired_items.push(ExpiredItem { leaf_index, kind: ExpiredKindV1::Reservation(settled) });
 
-        // A charged reservation stays as overdue. Its end is recorded only if it cannot be settled
-        // late.
-        if is_charged && self.reservations.may_keep_overdue(tenant) {
+        // The reservation stays as overdue. Its end is recorded only if it cannot be settled late.
+        if self.reservations.may_keep_overdue(tenant) {
             let until_ns = self.now_ns.saturating_add(RESERVATION_GRACE_S * SECOND_NS);
             reservation.reserved_units.retain(|reserved| self.quota.reserves_units(reserved, self.now_ns));
             // A late settlement corrects the amounts that were just charged.
@@ -131,6 +125,21 @@ impl Ledger {
             self.reservations.insert(key, Reservation { until_ns, is_overdue: true, ..reservation });
         } else {
             self.dedup.record(tenant, &key.dedup_key(EXPIRED_MAC, self.now_ms()), self.now_ms(), None, leaf_index);
+        }
+    }
+
+    /// Ends the period for late settlement early in `slots`, which must be sorted. A settlement
+    /// cannot correct counters that have moved to another partition.
+    pub(super) fn discard_overdue_reservations(&mut self, slots: &[Slot]) {
+        let mut discarded = Vec::new();
+        for (key, reservation) in self.reservations.iter() {
+            if reservation.is_overdue && slots.binary_search(&key.slot).is_ok() {
+                discarded.push((*key, reservation.until_ns));
+            }
+        }
+        for (key, until_ns) in discarded {
+            self.reservations.take(&key);
+            self.cancel_timer(until_ns, Timer::Reservation(key));
         }
     }
 

@@ -57,7 +57,6 @@ impl Ledger {
         for key in &live {
             let Some(mut reservation) = self.reservations.take(key) else { continue };
             reservation.until_ns = now_ns;
-            reservation.billing.is_charged_on_expiry = true;
             reservation.billing.expiry_charges.clear();
             self.reservations.insert(*key, reservation);
         }

@@ -89,6 +89,22 @@ fn migrated_requests_and_holds_refer_to_their_original_partition() {
 }
 
 #[test]
+fn an_overdue_reservation_does_not_block_a_handoff() {
+    let mut source = Bench::ready();
+    let mut receiver = sibling(&source);
+    let mut reserving = source.decision("a");
+    reserving.costs[0].is_reserved = true;
+    reserving.reserve_ttl_s = 9;
+    source.decide(reserving);
+    source.now_ns += 9 * SECOND_NS;
+
+    hand_over(7, &mut source, &mut receiver);
+
+    assert!(receiver.ledger.owns(slot()));
+    assert_eq!((source.ledger.reservation_count(), source.ledger.next_due_ns()), (0, None));
+}
+
+#[test]
 fn open_reservations_and_approvals_block_a_handoff_and_ended_ones_stay_behind() {
     let mut source = Bench::ready();
     let mut receiver = sibling(&source);

@@ -66,7 +66,6 @@ fn an_expiry_charges_its_estimate_and_a_late_settlement_adds_only_the_rest() {
     let mut decide = bench.decision("a");
     decide.costs = vec![CostV1 { unit: id("tokens"), amount: 90, is_reserved: true }];
     decide.reserve_ttl_s = 60;
-    decide.billing.is_charged_on_expiry = true;
     decide.billing.expiry_charges = vec![(id("tokens"), 15)];
     let decision = bench.ledger.leaf_count();
     bench.decide(decide);

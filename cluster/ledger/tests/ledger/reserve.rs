@@ -34,7 +34,6 @@ impl Model {
     fn expire(&mut self, now_ns: u64) {
         for held in self.reservations.iter_mut().filter(|held| !held.is_over && held.until_ns <= now_ns) {
             held.is_over = true;
-            self.history[held.at].1 = 0;
         }
     }
 
@@ -135,8 +134,8 @@ fn settle(bench: &mut Bench, model: &mut Model, which: usize, used: Option<u64>)
     let outcome = bench.apply(HeaderV1::SettleReservation(settle)).outcome;
     match held.settled {
         Some(first) if first == used => assert!(matches!(outcome, OutcomeV1::Duplicate { .. }), "{outcome:?}"),
-        _ if held.is_over => assert!(matches!(outcome, OutcomeV1::Conflict { .. }), "{outcome:?}"),
-        _ => {
+        Some(_) => assert!(matches!(outcome, OutcomeV1::Conflict { .. }), "{outcome:?}"),
+        None => {
             assert!(matches!(outcome, OutcomeV1::Settled(_)), "{outcome:?}");
             held.settled = Some(used);
             held.is_over = true;

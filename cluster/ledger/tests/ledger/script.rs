@@ -294,7 +294,6 @@ impl Script {
         }
         if let Some(amount) = words.key("reserve") {
             decide.costs.push(CostV1 { unit: id("tokens"), amount: amount.parse()?, is_reserved: true });
-            decide.billing.is_charged_on_expiry = words.key("expiry") == Some("charges");
             decide.reserve_ttl_s = (nanoseconds(words.key("ttl").unwrap_or("60s"))? / SECOND_NS) as u32;
         }
         if let Some(word) = words.key("verdict") {

@@ -75,13 +75,7 @@ pub(super) fn costs_and_billing<'a>(
             format!("the model call has more than {COSTS_PER_ACTION_MAX} cost units, including token counts and price");
         return Err(Problem::new(Code::TooLarge, detail));
     }
-    billing.is_charged_on_expiry = is_charged_on_expiry(action.kind, &costs);
     Ok((costs, billing))
-}
-
-/// Returns `true` if the action reserves money, or is a model call that reserves anything.
-fn is_charged_on_expiry(kind: ActionKind, costs: &[Cost]) -> bool {
-    costs.iter().any(|cost| cost.ttl_s > 0 && (kind == ActionKind::ModelCall || money::is_money(&cost.unit)))
 }
 
 fn amount_of(costs: &[Cost], unit: &str) -> Option<u64> {
@@ -265,19 +259,6 @@ mod tests {
             ("house", "pages=3", "pages=3"),
         ] {
             assert_eq!(metered(model, stated, "{}", false)[0], completed, "{model}: {stated}");
-        }
-    }
-
-    #[test]
-    fn an_expiry_charges_money_and_every_model_call_even_without_a_price() {
-        for (kind, unit, ttl_s, is_charged) in [
-            (ActionKind::ModelCall, OUTPUT, 60, true),
-            (ActionKind::ModelCall, OUTPUT, 0, false),
-            (ActionKind::ToolCall, "usd_micros", 60, true),
-            (ActionKind::ToolCall, IN_FLIGHT, 60, false),
-        ] {
-            let costs = [Cost { unit: unit.to_owned(), amount: 1, ttl_s }];
-            assert_eq!(is_charged_on_expiry(kind, &costs), is_charged, "{kind:?} {unit} {ttl_s}");
         }
     }
 

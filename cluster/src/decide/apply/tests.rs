@@ -88,9 +88,8 @@ async fn an_expiry_leaf_precedes_the_leaves_of_later_commands() {
     // The snapshot is encoded only after a later entry has been applied, and must not include that
     // entry.
     let encode = first.snapshot();
-    // All ten units are available again, because the reservation expires before this command is
-    // applied.
-    let spending = decide(&first.ledger, 10, 0);
+    // The reservation expires before this command is applied, and its eight units stay charged.
+    let spending = decide(&first.ledger, 2, 0);
     log.push(apply(&mut first, 3, 3 * SECOND_NS, spending));
 
     let stored = first.appender.store().read(0, 9).await.expect("all are there");
@@ -98,7 +97,7 @@ async fn an_expiry_leaf_precedes_the_leaves_of_later_commands() {
     let sources: Vec<&str> = events.iter().map(LeafEvent::as_str).collect();
     assert_eq!(sources, ["era-opened", "control", "decision", "reservation-ended", "decision"]);
     let LeafEvent::ReservationClosed(closed) = &events[3] else { panic!("an end") };
-    assert_eq!((closed.decision_leaf_index, closed.outcome, closed.quota[0].0.remaining), (2, 2, 10));
+    assert_eq!((closed.decision_leaf_index, closed.outcome, closed.quota[0].0.remaining), (2, 2, 2));
     let LeafEvent::Decision(last) = &events[4] else { panic!("a decision") };
     assert_eq!((last.verdict, last.quota[0].remaining), (0, 0));
 

@@ -21,9 +21,9 @@ use crate::output::{self, Exit, Format, exit_error};
         settles that reservation by reporting the actual cost. If you omit a unit from --commit, its estimated amount \
         is charged. You can settle a reservation only once. Repeating the command with the same amounts shows the \
         recorded result. Repeating it with different amounts fails; use `nethical limit adjust` instead.\n\n\
-        A reservation that is not settled expires. If it is for money or a model call, an estimate is then charged, \
-        but you can still correct the charge with this command. Only the API key that requested the decision, or the \
-        admin token, can settle its reservation.\n\n\
+        A reservation that is not settled expires. An estimate is then charged, but you can still correct the \
+        charge with this command. Only the API key that requested the decision, or the admin token, can settle its \
+        reservation.\n\n\
         Exits with 4 if it is unknown whether the cluster recorded the usage. In that case, run the same command \
         again.\n\n\
         Examples:\n  nethical limit settle 2.1.42 --commit tokens.output=812\n  \
