@@ -396,6 +396,10 @@ pub const OFFENDERS_PER_GROUP_MAX: usize = 262_144;
 /// all other subjects, up to `KEY_TREE_DEPTH` lower tree nodes are stored instead. These use about
 /// 110 B each, in every partition that has records about the erased subject.
 pub const KEY_TREE_DEPTH: u8 = 48;
+/// Number of erased people and agents at which a partition accepts no more erasures. Their tree nodes
+/// then use about 340 MB, which leaves room in a snapshot for other state and for erasures that were
+/// already accepted.
+pub const ERASED_PER_GROUP_MAX: usize = 100_000;
 /// Maximum number of erasures that have not been confirmed as complete (about 150 B each on every
 /// node).
 pub const ERASURES_OPEN_MAX: usize = 65_536;
@@ -466,6 +470,8 @@ const _: () = {
     assert!(SEARCH_BYTES_MAX + ENTRY_BYTES_MAX + SEARCH_PAGE_MAX * 64 < FRAME_BYTES_MAX);
     assert!(CONTROL_STATE_BYTES_MAX * 2 < SNAPSHOT_BYTES_MAX as u64);
     assert!(SNAPSHOT_CHUNK_BYTES < FRAME_BYTES_MAX);
+    // An unreachable partition cannot report that it is full, so it must have room for all open erasures.
+    assert!((ERASED_PER_GROUP_MAX + ERASURES_OPEN_MAX) * (KEY_TREE_DEPTH as usize + 1) * 110 < SNAPSHOT_BYTES_MAX);
     assert!(RETENTION_S_MIN <= RETENTION_S_MAX && RETENTION_S_MAX < u64::MAX / 1_000_000_000);
     assert!(SLOTS.is_power_of_two());
 };

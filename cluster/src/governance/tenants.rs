@@ -10,6 +10,7 @@ use nethical_protocol::error::{Code, Problem};
 use crate::audit::reader::AuditReader;
 use crate::control::state::cache::ControlCache;
 use crate::governance::agents::{Agents, homes};
+use crate::governance::erasure::Erasure;
 use crate::replicas::LocalReplicas;
 use crate::replicas::control_sync::ControlClient;
 use crate::runtime::api::Handlers;
@@ -28,6 +29,7 @@ pub struct Tenants {
     pub control: Arc<ControlClient>,
     pub reader: Arc<AuditReader>,
     pub agents: Arc<Agents>,
+    pub erasure: Arc<Erasure>,
 }
 
 /// Registers the API handlers that list, create and update tenants.

@@ -227,7 +227,7 @@ impl NodeHandles {
                 defaults: shortfall_lookups; }
             notifications = Notifications { uses: env, options, topology, keyring, control_cache, replicas, control,
                 reader, segment_writer, quota; defaults: webhook_limiter; }
-            tenants = Tenants { uses: env, topology, control_cache, replicas, control, reader, agents; }
+            tenants = Tenants { uses: env, topology, control_cache, replicas, control, reader, agents, erasure; }
             splits = Splits { uses: env, topology, agent_names, replicas, control; defaults: control_state_copies,
                 progress; }
             router = Router { uses: env, options, topology, compile_cache, control_cache, context, replicas, control,

@@ -59,6 +59,19 @@ fn forty() -> SubjectKeys {
 }
 
 #[test]
+fn a_partition_is_full_at_the_maximum_number_of_erased_subjects() {
+    let mut subjects = forty();
+    assert!(erase(&mut subjects, 7, 1) && puncture(&mut subjects), "tree nodes do not count");
+    for number in 2..ERASED_PER_GROUP_MAX as u64 {
+        let subject = SubjectId { tenant: KeyedId::NONE, subject: KeyedId(u128::from(number).to_le_bytes()) };
+        subjects.record_derived_key_use(&subject);
+        assert!(subjects.erase(subject, ControlRevision(1)));
+    }
+    assert!(!subjects.is_full());
+    assert!(erase(&mut subjects, 8, 2) && subjects.is_full());
+}
+
+#[test]
 fn a_subject_costs_nothing_until_it_is_erased_and_gets_its_own_key_afterwards() {
     let mut subjects = SubjectKeys::default();
     assert!(!subjects.is_current_key(&id(7), &existing_key_use(0)), "there is no key-encryption key yet");

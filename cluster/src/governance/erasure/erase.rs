@@ -33,6 +33,7 @@ use nethical_ledger::subject::{PunctureV1, RewrapV1, RotationV1, WrappedKeyV1};
 use nethical_protocol::api::{ErasureView, PendingErasureStep};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
+use nethical_protocol::limits::ERASED_PER_GROUP_MAX;
 use nethical_protocol::topology::removal::RemovedPartition;
 use nethical_protocol::{probe, sometimes};
 
@@ -474,6 +475,7 @@ impl ErasuresRequestV1 {
             let machine = replica.machine.lock();
             let state = machine.ledger.erasure_state();
             let retired = machine.ledger.subjects().retired_kek_ids().to_vec();
+            let is_full = machine.ledger.subjects().is_full();
             drop(machine);
             let unreadable = replica
                 .unreadable_segments
@@ -487,6 +489,7 @@ impl ErasuresRequestV1 {
                 awaiting: replica.nodes_with_retired_keks.lock().iter().map(|node| node.0).collect(),
                 in_backup: !retired.is_empty()
                     && !erasure.replicas.backup.has_deleted_keks(replica.group.id(), &retired),
+                is_full,
                 unreadable,
             }
         };
@@ -501,6 +504,30 @@ pub struct PartitionReports {
     pub(super) open: BTreeMap<u32, Option<GroupErasureV1>>,
     /// The lost and deleted partitions. They apply no erasures, so all their copies must be deleted.
     removed: Vec<RemovedPartition>,
+}
+
+impl PartitionReports {
+    /// Returns the partitions that have the maximum number of erased people and agents.
+    fn full_partitions(&self) -> impl Iterator<Item = u32> {
+        self.open.values().flatten().filter(|report| report.is_full).map(|report| report.group)
+    }
+
+    /// Checks that the partitions have room for another erasure. Each erasure permanently enlarges
+    /// their snapshots, and a partition stops if its snapshot is too large.
+    ///
+    /// A partition that did not respond is assumed to have room, so that it does not delay erasure in
+    /// the others.
+    ///
+    /// # Errors
+    /// Returns `invalid-change` if a partition is full.
+    pub(crate) fn check_capacity(&self) -> Result<(), Problem> {
+        let Some(group) = self.full_partitions().next() else { return Ok(()) };
+        let detail = format!(
+            "cannot erase more records: partition {group} has reached the maximum of {ERASED_PER_GROUP_MAX} erased \
+             people and agents; the remaining records become unreadable when their retention period ends"
+        );
+        Err(Problem::new(Code::InvalidChange, detail))
+    }
 }
 
 /// Queries the erasure progress of all partition leaders. Returns a function that maps a tenant's
@@ -560,6 +587,11 @@ fn tenant_deletion_view(deletion: &DeletedTenant, reports: &PartitionReports) ->
             awaiting.extend(
                 reports.open.values().flatten().filter_map(|report| unreadable_segment_step(*revision, report)),
             );
+            for group in reports.full_partitions() {
+                let step =
+                    format!("capacity (the maximum of {ERASED_PER_GROUP_MAX} erased people and agents is reached)");
+                awaiting.push(PendingErasureStep { group, step, nodes: Vec::new() });
+            }
             awaiting.extend(reports.removed.iter().filter_map(remaining_copy_step));
             "erasing"
         }
@@ -677,6 +709,25 @@ mod tests {
     }
 
     #[test]
+    fn only_a_partition_that_reports_being_full_refuses_erasures() {
+        let check = |is_full| {
+            let revision = ControlRevision(7);
+            let state = ErasureState { control_rev: revision, erased_rev: revision, completed_rev: revision };
+            let report = GroupErasureV1 {
+                group: 3,
+                state,
+                awaiting: Vec::new(),
+                in_backup: false,
+                is_full,
+                unreadable: Vec::new(),
+            };
+            PartitionReports { open: [(2, None), (3, Some(report))].into(), removed: Vec::new() }.check_capacity()
+        };
+        assert!(check(false).is_ok());
+        assert!(check(true).is_err_and(|problem| problem.detail.contains("partition 3")));
+    }
+
+    #[test]
     fn a_stalled_tenant_deletion_names_the_unreadable_segment() {
         let revision = ControlRevision(7);
         let tenant = "bank".to_owned();
@@ -684,7 +735,8 @@ mod tests {
             TenantDeletedV1 { tenant, id: KeyedId([1; 16]), reason: String::new(), at_ns: 0, homes: Vec::new() };
         let state = ErasureState { control_rev: revision, erased_rev: revision, completed_rev: revision };
         let unreadable = vec![(5, "another deletion".to_owned()), (7, "audit records 0 to 255".to_owned())];
-        let report = GroupErasureV1 { group: 2, state, awaiting: Vec::new(), in_backup: false, unreadable };
+        let report =
+            GroupErasureV1 { group: 2, state, awaiting: Vec::new(), in_backup: false, is_full: false, unreadable };
 
         let deletion = DeletedTenant { revision, event, last_batch_revision: None, lost_records: Vec::new() };
         let view = tenant_deletion_view(

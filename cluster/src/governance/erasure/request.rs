@@ -70,8 +70,8 @@ impl ErasureScan {
 /// Erases an agent or a person, or previews the erasure.
 ///
 /// # Errors
-/// Returns `legal-hold` if a legal hold prevents the erasure. See [`no_match_error`] for the errors
-/// if no record was found.
+/// Returns `legal-hold` if a legal hold prevents the erasure, and `invalid-change` if a partition
+/// has no room for it. See [`no_match_error`] for the errors if no record was found.
 pub(super) async fn erase_subject(
     erasure: Arc<Erasure>,
     caller: Arc<Caller>,
@@ -106,6 +106,8 @@ pub(super) async fn erase_subject(
         };
         return committed_status(erasure, Some(id), ErasureView { already_erased: true, ..preview }).await;
     }
+    let reports_of = erase::query_reports(&erasure).await;
+    reports_of(&tenant.spec.tenant).check_capacity()?;
     if spec.dry_run {
         return Ok(preview);
     }

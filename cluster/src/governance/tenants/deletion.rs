@@ -37,6 +37,7 @@ use nethical_protocol::sometimes;
 use crate::control::state::ControlCommandV1;
 use crate::control::state::deleted_tenants::{DeletedTenant, TenantErasedV1};
 use crate::decide::replica::PartitionReplica;
+use crate::governance::erasure::erase;
 use crate::governance::tenants::Tenants;
 use crate::replicas::control_sync::change::submit_change;
 use crate::replicas::leaders::{call_leader, confirmed_local_leader, local_control_leader};
@@ -204,7 +205,8 @@ async fn complete_deletion(
     Ok(())
 }
 
-/// Requests the destruction of the keys of the agents in the page that starts at leaf `from`.
+/// Requests the destruction of the keys of the agents in the page that starts at leaf `from`. Fails
+/// if a partition has no room for more erasures.
 async fn erase_page(
     tenants: &Arc<Tenants>,
     deleted: &DeletedTenant,
@@ -213,6 +215,10 @@ async fn erase_page(
 ) -> Result<AgentsPageV1, Problem> {
     let request = RemainingAgentsRequestV1 { group, tenant: deleted.event.id, deletion_rev: deleted.revision, from };
     let page: AgentsPageV1 = call_leader(&tenants.replicas, group, &request, TIMEOUT).await?;
+    if !page.agents.is_empty() {
+        let reports_of = erase::query_reports(&tenants.erasure).await;
+        reports_of(&deleted.event.tenant).check_capacity()?;
+    }
     for batch in page.agents.chunks(AGENTS_MAX) {
         submit_change(&tenants.control, ControlCommandV1::EraseTenant(erasure_batch(deleted, batch))).await?;
     }
