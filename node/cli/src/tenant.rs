@@ -222,8 +222,18 @@ async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
     {
         confirm_retention(&admin, &args.tenant, retention).await?;
     }
+
+    // The lookup only affects the message. If it fails, the change reports its own error.
+    let tenants = admin.call(ListTenants {}).await.ok();
+    let existed = tenants.map(|tenants| tenants.iter().any(|spec| spec.tenant == args.tenant));
     let ack = admin.call(PutTenant { tenant: args.tenant.clone(), body }).await?;
-    report_ack(&ack, &format!("tenant {}", args.tenant), format)
+    let outcome = match existed {
+        _ if ack.unchanged => "",
+        Some(true) => " updated",
+        Some(false) => " created",
+        None => " created or updated",
+    };
+    report_ack(&ack, &format!("tenant {}{outcome}", args.tenant), format)
 }
 
 /// Asks for confirmation if `retention` shortens a period of an existing tenant, because a typo such as

@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use nethical_tests::cluster::{Cluster, nethical};
+use nethical_tests::shared;
 
 use Expected::{Fails, Succeeds, Unchanged, Warns};
 
@@ -93,4 +94,19 @@ fn a_command_without_an_effect_or_a_match_says_so() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn putting_a_tenant_says_whether_it_was_created_or_updated() {
+    let cluster = shared::cluster();
+    for (line, expected) in [
+        ("tenant put vineyard", "tenant vineyard created: "),
+        ("tenant put vineyard --timezone Europe/Rome", "tenant vineyard updated: "),
+        ("tenant put vineyard", "tenant vineyard: unchanged"),
+    ] {
+        let mut command = nethical();
+        command.args(line.split(' ')).args(["--endpoint", &cluster.http(1)]).env("NETHICAL_TOKEN", cluster.token());
+        let output = command.output().expect("it runs");
+        assert!(String::from_utf8_lossy(&output.stdout).starts_with(expected), "{line}: {output:?}");
+    }
 }
