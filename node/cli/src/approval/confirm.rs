@@ -36,9 +36,9 @@ pub(super) async fn send<O: Operation>(
 /// `view` is `None` if the request was not fetched.
 fn describe_change(answer: Answer, id: DecisionId, view: Option<&ApprovalView>) -> String {
     let verb = match answer {
-        Answer::Approve | Answer::ApproveOnce => "Approving",
-        Answer::AlwaysAllow => "Always allowing",
-        Answer::Deny => "Denying",
+        Answer::Approve | Answer::ApproveOnce => "Approve",
+        Answer::AlwaysAllow => "Always allow",
+        Answer::Deny => "Deny",
     };
     let change = match view.and_then(|view| view.summary.as_ref()) {
         Some(summary) => format!("{verb} \"{}\" (request {id})", summary.text),
@@ -55,5 +55,5 @@ fn describe_change(answer: Answer, id: DecisionId, view: Option<&ApprovalView>) 
     if addresses.is_empty() {
         return change;
     }
-    format!("{change} and remembering {addresses}")
+    format!("{change} and remember {addresses}")
 }

@@ -41,7 +41,7 @@ pub async fn request_login_link(admin: &AdminClient) -> anyhow::Result<LoginLink
         expires_in_s: u64,
     }
     let request =
-        admin.request(Method::POST, &["v1", "session", "ticket"], &[]).describe_change("Logging in to the console");
+        admin.request(Method::POST, &["v1", "session", "ticket"], &[]).describe_change("Log in to the console");
     let Ticket { ticket, expires_in_s } = request.json().await?;
     Ok(LoginLink { url: format!("{}/login#{ticket}", admin.origin()), expires_in_s })
 }

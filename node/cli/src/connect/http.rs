@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
+use itertools::Itertools;
 use reqwest::{Method, RequestBuilder, Response, StatusCode, Url};
 use rustls_pki_types::CertificateDer;
 use serde::Serialize;
@@ -204,7 +205,7 @@ impl AdminClient {
         // Some requests other than GET only decide or read, and coding agents may send those.
         let is_change = route.method != "GET"
             && !matches!(route.permission, None | Some(Permission::Decide | Permission::Assert | Permission::Read));
-        request.change = is_change.then(|| format!("{} /{}", route.method, segments.join("/")));
+        request.change = is_change.then(|| describe_operation(route, &parts.path));
 
         let content_type = match route.body {
             BodyKind::Json | BodyKind::OptionalJson => "application/json",
@@ -252,6 +253,20 @@ impl AdminClient {
     }
 }
 
+/// Describes an operation by its summary in the API reference and the values of its path parameters,
+/// as in `Remove a limit (tenant shop, id daily)`.
+fn describe_operation(route: &Route, values: &[String]) -> String {
+    let summary = route.doc.split("\n\n").next().unwrap_or_default().split_whitespace().join(" ");
+    let summary = summary.trim_end_matches('.');
+    if values.is_empty() {
+        return summary.to_owned();
+    }
+
+    let names = route.path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
+    let parameters = names.zip(values).map(|(name, value)| format!("{name} {value}")).join(", ");
+    format!("{summary} ({parameters})")
+}
+
 /// The error returned when a streaming response cannot be opened.
 #[derive(Debug)]
 pub struct OpenError {
@@ -269,8 +284,7 @@ pub struct Request {
     /// The endpoint whose stored credential is added when the request is sent. `None` if the
     /// request already has a credential or is anonymous.
     credential_origin: Option<String>,
-    /// If the request may modify state, a description of it, usually its method and path. Otherwise
-    /// `None`.
+    /// If the request may modify state, a description of it in the imperative. Otherwise `None`.
     change: Option<String>,
     candidates: Option<Arc<Candidates>>,
     /// How the user selected the cluster, and its endpoint. `None` if the program selected it.
@@ -284,8 +298,8 @@ impl Request {
     }
 
     /// Marks the request as one that modifies state, so that a coding agent cannot send it with the
-    /// user's stored credential. `description` describes the change if the user is asked to confirm
-    /// it.
+    /// user's stored credential. `description`, such as `Deny request 2.1.7`, is shown if the user is
+    /// asked to confirm the change.
     pub fn describe_change(self, description: &str) -> Self {
         Self { change: Some(description.to_owned()), ..self }
     }
@@ -621,6 +635,8 @@ fn truncate(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use nethical_protocol::api::RemoveLimit;
+
     use super::*;
     use crate::output::exit_code;
 
@@ -694,7 +710,7 @@ mod tests {
 
         let admin = AdminClient::new("127.0.0.1:1", None).expect("an address");
         let remove = RemoveLimit { tenant: "a".into(), id: "b".into() };
-        assert_eq!(admin.prepare(&remove).change.as_deref(), Some("DELETE /v1/limits/a/b"));
+        assert_eq!(admin.prepare(&remove).change.as_deref(), Some("Remove a limit (tenant a, id b)"));
         assert_eq!(admin.prepare(&ListKeys { query: TenantQuery { tenant: None } }).change, None);
     }
 
@@ -736,5 +752,12 @@ mod tests {
     #[test]
     fn other_schemes_are_usage_errors() {
         assert_eq!(exit_code(&AdminClient::new("ftp://x", None).expect_err("refused")), 2);
+    }
+
+    #[test]
+    fn a_change_is_described_in_words() {
+        let admin = AdminClient::new("127.0.0.1:1", None).expect("an address");
+        let removal = RemoveLimit { tenant: "coding".to_owned(), id: "daily".to_owned() };
+        assert_eq!(admin.prepare(&removal).change.as_deref(), Some("Remove a limit (tenant coding, id daily)"));
     }
 }
