@@ -30,8 +30,6 @@ use crate::{AgentAttributes, Bundle, DecidingBundles, policy_input};
 #[cfg(test)]
 mod tests;
 
-/// Takes the place of a danger's name for a tool whose calls cannot be undone.
-const IRREVERSIBLE: &str = "irreversible";
 /// The names of the dangers whose object is an address that the user did not write.
 const ADDRESS_DANGERS: [&str; 2] = ["tainted_target", "unknown_target"];
 /// The other dangers that can be approved for later actions. The list omits dangers that can destroy
@@ -84,7 +82,7 @@ fn targets_of(action: &Action, footprint: &Footprint, recipients: &[String]) -> 
     if is_irreversible_tool(action, footprint) {
         let object = action.name.clone();
         let is_exact_call = may_select_many("", &Value::parse(&action.args_json));
-        targets.push(Target { danger: IRREVERSIBLE.to_owned(), object, is_exact_call, ..Target::default() });
+        targets.push(Target { danger: Target::IRREVERSIBLE.to_owned(), object, is_exact_call, ..Target::default() });
     }
     if targets.len() > TARGETS_PER_ACTION_MAX {
         return Err(format!("the action puts more than {TARGETS_PER_ACTION_MAX} objects at risk"));
@@ -281,7 +279,7 @@ fn without_dangers<'a>(dangers: &[String], action: &Action, analysis: &Analysis<
 
     // The effect `irreversible` is removed only if the removed dangers were its sole explanation.
     let is_explained = if is_irreversible_tool(action, &analysis.footprint) {
-        is_removed(IRREVERSIBLE)
+        is_removed(Target::IRREVERSIBLE)
     } else {
         analysis.footprint.findings.iter().any(is_irreversible)
     };

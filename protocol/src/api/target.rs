@@ -180,6 +180,8 @@ impl Target {
     /// The `danger` of an address. The dangers `tainted_target` and `unknown_target` share it, so
     /// that an address needs approval only once.
     pub const ADDRESS: &str = "address";
+    /// The `danger` of a tool whose calls cannot be undone.
+    pub const IRREVERSIBLE: &str = "irreversible";
 
     /// Returns `true` if the target is an email address, a host, an account or the like.
     pub fn is_address(&self) -> bool {

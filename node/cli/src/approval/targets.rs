@@ -7,6 +7,7 @@ use nethical_protocol::api::{
     AcceptTarget, ApproveTargets, ApproveTargetsRequest, ApprovedTarget, ListTargets, NewTargets, RevokeTarget, Target,
     TargetQuery, TargetScope, TenantQuery,
 };
+use nethical_protocol::danger::Danger;
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::limits::TARGET_TTL_S_MAX;
 
@@ -143,14 +144,15 @@ fn describe_approved(approved: &ApprovedTarget) -> String {
     }
 }
 
-/// Formats targets as in `reads_secrets of /srv/shop/.env for agent coder in /srv/shop`.
+/// Formats targets as in `/srv/shop/.env (reads keys or passwords) for agent coder in /srv/shop`.
 pub(super) fn describe_targets<'a>(targets: impl IntoIterator<Item = &'a Target>, scope: &TargetScope) -> String {
     let describe_one = |target: &Target| {
         let Target { danger, object, usage, is_exact_call } = target;
         if target.is_address() {
             return format!("{object} in {usage}");
         }
-        format!("{danger} of {object}{}", if *is_exact_call { " (this exact call only)" } else { "" })
+        let restriction = if *is_exact_call { "; this exact call only" } else { "" };
+        format!("{object} ({}{restriction})", describe_danger(danger))
     };
     let user_kind = if scope.is_user_unverified { "unverified user" } else { "user" };
     let user = match (&scope.user, &scope.workspace) {
@@ -162,6 +164,15 @@ pub(super) fn describe_targets<'a>(targets: impl IntoIterator<Item = &'a Target>
     format!("{} for agent {}{user}{workspace}", targets.into_iter().map(describe_one).join(", "), scope.agent)
 }
 
+/// Returns the first sentence of a danger's description, or its name if only a newer node knows it.
+fn describe_danger(name: &str) -> String {
+    if name == Target::IRREVERSIBLE {
+        return "cannot be undone".to_owned();
+    }
+    let Some(danger) = Danger::ALL.into_iter().find(|danger| danger.name() == name) else { return name.to_owned() };
+    danger.description().split('.').next().unwrap_or_default().to_lowercase()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -171,5 +182,18 @@ mod tests {
         let scope = TargetScope { agent: "clerk".into(), user: None, is_user_unverified: false, workspace: None };
         let text = describe_targets([&Target::default()], &scope);
         assert!(text.ends_with("for agent clerk and all of its unnamed users"), "{text}");
+    }
+
+    #[test]
+    fn a_danger_is_described_in_words() {
+        let scope = TargetScope { agent: "coder".into(), user: None, is_user_unverified: false, workspace: None };
+        for (danger, object, is_exact_call, expected) in [
+            ("loses_work", "git push --force", false, "git push --force (discards commits or uncommitted changes) for"),
+            ("irreversible", "purge", true, "purge (cannot be undone; this exact call only) for"),
+        ] {
+            let target = Target { danger: danger.into(), object: object.into(), is_exact_call, ..Target::default() };
+            let text = describe_targets([&target], &scope);
+            assert!(text.starts_with(expected), "{text}");
+        }
     }
 }
