@@ -143,3 +143,13 @@ fn invalid_invocations_fail_with_the_right_exit_code_and_an_explanation() {
         assert!(error.contains(expected) && output.stdout.is_empty(), "{arguments:?}: {error}");
     }
 }
+
+#[test]
+fn a_preview_without_transcripts_says_where_it_searched() {
+    let home = tempfile::tempdir().expect("temporary directory");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_nethical"));
+    let output = command.args(["hook", "preview"]).env_clear().env("HOME", home.path()).output().expect("it runs");
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{error}");
+    assert!(error.contains(".claude/projects") && error.contains(".codex/sessions"), "{error}");
+}

@@ -110,7 +110,10 @@ pub fn run(args: &PreviewArgs, format: Format) -> anyhow::Result<()> {
 
     let roots = if args.paths.is_empty() { default_transcript_directories() } else { args.paths.clone() };
     let mut files = Vec::new();
-    roots.iter().try_for_each(|root| collect_transcripts(root, &mut files))?;
+    // A default directory is missing if its coding agent has never run.
+    for root in roots.iter().filter(|root| !args.paths.is_empty() || root.is_dir()) {
+        collect_transcripts(root, &mut files)?;
+    }
 
     let detectors = bundle.detectors(&Detectors::new());
     let mut report = Report::default();
@@ -123,25 +126,25 @@ pub fn run(args: &PreviewArgs, format: Format) -> anyhow::Result<()> {
     report.causes = group_by_cause(&report.interruptions);
     report.skipped.iter().for_each(|skipped| output::eprint_line(&output::sanitize(&format!("skipped {skipped}"))));
     if report.sessions == 0 {
-        return Err(exit_error(
-            Exit::Failed,
-            format!(
-                "none of the {} files is a Claude Code or Codex transcript with a tool call; specify a path",
-                files.len()
-            ),
-        ));
+        let searched: Vec<String> = roots.iter().map(|root| root.display().to_string()).collect();
+        let message = format!(
+            "there is nothing to preview: no Claude Code or Codex transcript with a tool call was found in {}. Use one \
+             of these agents first, or run `nethical hook preview PATH` if your transcripts are elsewhere",
+            searched.join(" or ")
+        );
+        return Err(exit_error(Exit::Failed, message));
     }
     format.print(&report, || report.print())
 }
 
-/// Returns those of the [`TRANSCRIPT_DIRECTORIES`] that exist.
+/// Returns the paths of the [`TRANSCRIPT_DIRECTORIES`], which may not exist.
 fn default_transcript_directories() -> Vec<PathBuf> {
     let resolve = |(variable, default, subdirectory): (&str, &str, &str)| {
         let configured = std::env::var_os(variable).map(PathBuf::from);
         let agent_dir = configured.or_else(|| Some(std::env::home_dir()?.join(default)))?;
         Some(agent_dir.join(subdirectory))
     };
-    TRANSCRIPT_DIRECTORIES.into_iter().filter_map(resolve).filter(|path| path.is_dir()).collect()
+    TRANSCRIPT_DIRECTORIES.into_iter().filter_map(resolve).collect()
 }
 
 /// Adds `path` to `files` if it is a file. For a directory, recursively adds its `.jsonl` files in
