@@ -153,3 +153,13 @@ fn a_preview_without_transcripts_says_where_it_searched() {
     assert_eq!(output.status.code(), Some(1), "{error}");
     assert!(error.contains(".claude/projects") && error.contains(".codex/sessions"), "{error}");
 }
+
+#[test]
+fn rotating_a_key_without_an_overlap_warns_before_the_request() {
+    for (flags, expects_warning) in [("", true), (" --overlap 0", false), (" --overlap 1h", false)] {
+        let line = format!("key rotate 4f1c9a27d0e3 --endpoint 127.0.0.1:1 --token unused{flags}");
+        let output = nethical(&line.split(' ').collect::<Vec<_>>());
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(error.contains("expires immediately"), expects_warning, "{line}: {error}");
+    }
+}

@@ -39,7 +39,8 @@ pub enum KeyCommand {
     List(TenantArgs),
     /// Replace an API key with a new key that has the same permissions.
     #[command(after_help = "Both keys are valid during the --overlap period. Without --overlap, the old key expires \
-        immediately.\n\n\
+        immediately, so the command prints a warning and, in a terminal, asks for confirmation. Pass --overlap 0 to \
+        skip both.\n\n\
         Example:\n  nethical key rotate 4f1c9a27d0e3 --overlap 1h")]
     Rotate {
         /// Id of the API key to replace, as shown by `nethical key list`.
@@ -140,6 +141,9 @@ pub async fn run(command: KeyCommand, format: Format) -> anyhow::Result<()> {
         KeyCommand::Create(args) => create(args, format).await,
         KeyCommand::List(args) => list(args, format).await,
         KeyCommand::Rotate { id, overlap, endpoint } => {
+            if overlap.is_none() {
+                confirm_immediate_expiry(&id)?;
+            }
             let body = RotateKeySpec { overlap_s: overlap.unwrap_or(0) };
             print_new_key(&endpoint.call(RotateKey { id, body }).await?, format)
         }
@@ -153,6 +157,20 @@ pub async fn run(command: KeyCommand, format: Format) -> anyhow::Result<()> {
             report_revocation(&admin.call(RevokeKey { id, query }).await?, &description, Goal::from_spec(query), format)
         }
     }
+}
+
+/// Warns that rotating the key `id` cuts off its clients, and asks for confirmation in a terminal. A
+/// script continues, because it may be replacing a leaked key.
+fn confirm_immediate_expiry(id: &str) -> anyhow::Result<()> {
+    output::eprint_line(&format!(
+        "warning: without --overlap, key {id} expires immediately, and clients that still use it are rejected"
+    ));
+    if !std::io::stdin().is_terminal() || prompt_confirmation("Rotate the key without an overlap?") {
+        return Ok(());
+    }
+    let advice = "nothing was rotated; use --overlap 1h to keep the old key valid for an hour, or --overlap 0 to skip \
+        this prompt";
+    Err(exit_error(Exit::Refused, advice))
 }
 
 /// Asks for confirmation if the key `id` has been rotated. Revoking the old key after a rotation is
