@@ -175,6 +175,9 @@ pub struct LoadResult {
 /// measured latency.
 #[derive(Debug, Default, Clone, Copy, Serialize)]
 pub struct ScheduleDelays {
+    /// Number of requests that were sent. Like the other counts, it includes the warm-up.
+    #[serde(skip)]
+    pub sent: u64,
     /// Number of requests that had to wait because the limit on in-flight requests had been
     /// reached.
     pub waited_for_permit: u64,
@@ -224,6 +227,7 @@ pub async fn run_load(decider: Arc<dyn Decider>, plan: LoadPlan, files: Arc<Load
         if intended_at >= end || is_far_behind {
             break;
         }
+        delays.sent += 1;
         delays.sent_late += u64::from(now > intended_at + LATE_THRESHOLD);
 
         let first_sequence = sequence;
@@ -415,8 +419,8 @@ fn raise_open_file_limit() -> anyhow::Result<()> {
 
 /// Returns advice if the bottleneck was the load generator rather than the cluster.
 fn bottleneck_advice(report: &LoadReport, in_flight: u64) -> Option<String> {
-    let ScheduleDelays { waited_for_permit, sent_late } = report.schedule;
-    let exceeds_one_percent = |requests: u64| requests * 100 > report.summary.submitted;
+    let ScheduleDelays { sent, waited_for_permit, sent_late } = report.schedule;
+    let exceeds_one_percent = |requests: u64| requests * 100 > sent;
     if exceeds_one_percent(waited_for_permit) {
         let hint = "if the cluster has spare capacity, raise --in-flight";
         return Some(format!(

@@ -60,6 +60,14 @@ async fn open_loop_latency_includes_the_time_spent_behind_schedule() {
 }
 
 #[tokio::test]
+async fn large_batches_do_not_hide_that_the_generator_was_the_bottleneck() {
+    // As above, 200 requests are due per second, but each has 200 actions.
+    let result = run_load(slow(20, 0), plan(40_000.0, 200, 1, 400), Arc::default()).await.expect("driven");
+    let hint = bottleneck_advice(&build_report(result, 40_000.0), 1).expect("the load was the limit");
+    assert!(hint.contains("raise --in-flight"), "{hint}");
+}
+
+#[tokio::test]
 async fn the_rate_counts_actions_and_not_requests() {
     let LoadResult { summary, .. } =
         run_load(slow(0, 0), plan(500.0, 10, 64, 500), Arc::default()).await.expect("driven");
