@@ -192,6 +192,8 @@ async fn find_credential(server: &str) -> Option<Credential> {
 
 #[cfg(test)]
 mod tests {
+    use std::process::Command;
+
     use super::*;
 
     fn cluster(data_dir: &str, servers: &[&str], is_agents_own: bool) -> DevelopmentCluster {
@@ -214,5 +216,27 @@ mod tests {
             |was_its_own| upsert_cluster(vec![cluster("/a", &["1"], was_its_own)], cluster("/a", &["1"], true));
         assert_eq!(restarted(false), [cluster("/a", &["1"], false)]);
         assert_eq!(restarted(true), [cluster("/a", &["1"], true)]);
+    }
+
+    /// Runs itself again in a pseudo-terminal, where the answers are yes and then no.
+    #[test]
+    #[ignore = "needs script: the one from util-linux, which provides the pseudo-terminal"]
+    fn confirming_a_change_does_not_answer_another_question() {
+        const VARIABLE: &str = "CONFIRMATION_TEST_BINARY";
+        if std::env::var_os(VARIABLE).is_some() {
+            assert!(confirm_change("Preview an erasure"));
+            assert!(!user_presence::prompt_confirmation("Erase these records?"));
+            assert!(confirm_change("Send a second request"));
+            return;
+        }
+
+        let rerun = format!("\"${VARIABLE}\" --ignored confirming_a_change_does_not_answer_another_question");
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", r#"printf 'y\nn\n' | script -qec "$0" /dev/null"#, rerun.as_str()]);
+        shell.env("SHELL", "/bin/sh").env(VARIABLE, std::env::current_exe().expect("the test binary"));
+        let output = shell.output().expect("it runs");
+
+        let screen = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success() && screen.contains("Erase these records? [y/N]"), "{output:?}");
     }
 }
