@@ -145,8 +145,15 @@ async fn start_node(
     let is_confirmed = bootstrap::is_confirmed(&*env.disk).await.map_err(fault_in("the bootstrap record"))?;
     let was_member = is_confirmed || keyring.cluster_id.is_some();
     let cluster_id = Arc::new(known_cluster_id.map(OnceLock::from).unwrap_or_default());
-    let initial_members = initial_members::read(&*env.disk).await.map_err(fault_in("the initial members"))?;
-    let initial_members = initial_members.filter(|_| !was_member);
+    let permission = initial_members::read(&*env.disk).await.map_err(fault_in("the initial members"))?;
+    let permission = permission.filter(|_| !was_member);
+    // A node with a bootstrap record may have begun to create the cluster, and must be able to finish.
+    let expires_at_ns = permission.as_ref().and_then(|permission| permission.expires_at_ns);
+    let has_expired = bootstrap_record.is_none() && expires_at_ns.is_some_and(|at_ns| at_ns <= env.clock.wall_ns());
+    if has_expired {
+        tracing::warn!("the permission to create a cluster has expired; looking for the existing cluster");
+    }
+    let initial_members = permission.filter(|_| !has_expired).map(|permission| permission.members);
     let saved_topology = topology::load(&*env.disk).await.map_err(fault_in("the topology"))?;
     let topology = saved_topology
         .or_else(|| bootstrap_record.as_ref().map(|record| record.topology.clone()))

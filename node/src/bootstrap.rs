@@ -40,15 +40,22 @@ pub const REPLICAS: u32 = 3;
 pub const LEFT_MARKER_FILE: &str = "left";
 
 /// Creates the directories of all nodes of a new cluster, or adds missing files to them. Existing
-/// keys are kept, and configuration files are rewritten.
-pub fn provision(dir: &Path, header: &str, shared_settings: &Settings, nodes: &[PeerConfig]) -> anyhow::Result<()> {
+/// keys are kept, and configuration files are rewritten. The nodes' permission to create the cluster
+/// expires at `expires_at_ns`, in nanoseconds since the Unix epoch.
+pub fn provision(
+    dir: &Path,
+    header: &str,
+    shared_settings: &Settings,
+    nodes: &[PeerConfig],
+    expires_at_ns: Option<u64>,
+) -> anyhow::Result<()> {
     let provisioned_node_dir =
         cluster_directory::node_directories(dir)?.into_iter().find(|node_dir| node_dir.join("keyring").exists());
     let cluster_keys = match provisioned_node_dir.as_deref().map(keys::read_keyring).transpose()?.flatten() {
         Some(existing) => existing,
         None => keys::generate(shared_settings.get("cluster.name").map_or("", String::as_str), dir)?,
     };
-    provision_with_keys(dir, header, shared_settings, nodes, &cluster_keys)
+    provision_with_keys(dir, header, shared_settings, nodes, &cluster_keys, expires_at_ns)
 }
 
 /// Like [`provision`], but uses the given cluster keys.
@@ -58,6 +65,7 @@ fn provision_with_keys(
     shared_settings: &Settings,
     nodes: &[PeerConfig],
     cluster_keys: &Keyring,
+    expires_at_ns: Option<u64>,
 ) -> anyhow::Result<()> {
     files::create_private_dir(dir.join("ca"))?;
     files::write_atomically(&dir.join("ca/ca.pem"), cluster_keys.ca().cert_pem.as_bytes())?;
@@ -69,7 +77,7 @@ fn provision_with_keys(
         files::create_private_dir(node_dir.join("data"))?;
         // A node with a keyring may already have used its permission.
         if !node_dir.join("keyring").exists() {
-            write_initial_members(&node_dir.join("data"), nodes)?;
+            write_initial_members(&node_dir.join("data"), nodes, expires_at_ns)?;
         }
         keys::ensure_keyring(&node_dir, cluster_keys)?;
         settings::write(&node_dir, header, node, shared_settings, nodes)?;
@@ -78,10 +86,10 @@ fn provision_with_keys(
 }
 
 /// Permits the node in `data_dir` to create a cluster of `members`, once.
-fn write_initial_members(data_dir: &Path, members: &[PeerConfig]) -> anyhow::Result<()> {
+fn write_initial_members(data_dir: &Path, members: &[PeerConfig], expires_at_ns: Option<u64>) -> anyhow::Result<()> {
     let members: Vec<RingNode> = members.iter().map(PeerConfig::ring_node).collect();
     files::create_private_dir(data_dir)?;
-    files::write_atomically(&data_dir.join(initial_members::FILE), &initial_members::encode(&members))
+    files::write_atomically(&data_dir.join(initial_members::FILE), &initial_members::encode(&members, expires_at_ns))
 }
 
 /// Moves an unused permission to create the cluster from the data directory that `nethical init` prepared

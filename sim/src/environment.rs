@@ -640,7 +640,7 @@ fn initialized_disk(members: &[RingNode]) -> MemoryDisk {
     let disk = MemoryDisk::new();
     let write = async {
         let file = disk.open(initial_members::FILE, true).await?;
-        file.write_and_sync(0, initial_members::encode(members).into()).await?;
+        file.write_and_sync(0, initial_members::encode(members, None).into()).await?;
         disk.sync_dir("").await
     };
     write.now_or_never().expect("a disk without latency responds immediately").expect("a disk without faults");

@@ -157,6 +157,13 @@ impl Membership {
         bootstrap::save(&self.env.disk, &record).await?;
         self.env.transport.set_cluster_id(*self.cluster_id.get_or_init(|| record.cluster_id));
         self.topology.set_bootstrap_record(record);
+
+        if is_new_cluster && self.options.restored_cluster_id.is_none() {
+            tracing::warn!(
+                "creating a new, empty cluster, without holds, API keys, limits or audit records. If this is not the \
+                 first start, the node has lost its data: stop it, and attach its disk or restore a backup"
+            );
+        }
         Ok(())
     }
 

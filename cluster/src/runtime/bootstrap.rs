@@ -98,8 +98,8 @@ pub async fn check_compatibility(disk: &dyn Disk, options: &Options) -> Result<O
     check_no_differences(&differences)?;
 
     if record.is_none()
-        && let Some(members) = initial_members::read(disk).await?
-        && !members.contains(&options.ring_node())
+        && let Some(permission) = initial_members::read(disk).await?
+        && !permission.members.contains(&options.ring_node())
     {
         return Err(StopReason::Mismatch(format!(
             "the configuration is for node {} in {}, which {} in the data directory does not list; use the id, \

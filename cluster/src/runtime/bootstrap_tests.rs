@@ -127,8 +127,9 @@ async fn an_initial_member_must_have_the_location_that_init_assigned() {
     let disk = MemoryDisk::new();
     let members = [1, 2].map(node);
     let file = disk.open(initial_members::FILE, true).await.unwrap();
-    file.write_at(0, Bytes::from(initial_members::encode(&members))).await.unwrap();
-    assert_eq!(initial_members::read(&disk).await.unwrap(), Some(members.to_vec()));
+    file.write_at(0, Bytes::from(initial_members::encode(&members, Some(7)))).await.unwrap();
+    let permission = initial_members::Permission { members: members.to_vec(), expires_at_ns: Some(7) };
+    assert_eq!(initial_members::read(&disk).await.unwrap(), Some(permission));
     assert_eq!(check_compatibility(&disk, &options()).await, Ok(None));
 
     let moved = Options { zone: "b".to_owned(), ..options() };

@@ -272,6 +272,6 @@ fn create_cluster(config: &NodeConfig, shared_settings: Settings, this_node: Pee
     settings.extend(settings::from_home_spec(&config.home()));
 
     let keyring = keys::node_keyring(&keys::generate(&config.cluster, &config.data_dir)?, certs::generate_key()?);
-    write_initial_members(&config.data_dir, std::slice::from_ref(&this_node))?;
+    write_initial_members(&config.data_dir, std::slice::from_ref(&this_node), None)?;
     Ok(NewNode { members: Vec::new(), this_node, settings, keyring })
 }

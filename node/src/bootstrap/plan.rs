@@ -8,6 +8,8 @@ use clap::Args;
 
 use nethical_cli::one_of;
 use nethical_cli::output::{Exit, exit_error};
+use nethical_env::Clock;
+use nethical_env::clock::RealClock;
 use nethical_os::objects::StoreLocation;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::ring::RingNode;
@@ -24,6 +26,8 @@ use crate::host::{self, PORTS};
 /// Maximum number of initial nodes. With more nodes on one host, the QUIC ports would overlap the
 /// peer ports.
 const INITIAL_MEMBERS_MAX: u64 = (PORTS[2] - PORTS[1]) as u64;
+/// Time for which new node directories can create their cluster. kubeadm's bootstrap tokens last as long.
+const PERMISSION_LIFETIME_NS: u64 = 24 * 60 * 60 * 1_000_000_000;
 /// The value of `--admin-token` that requests a randomly generated token.
 const GENERATE_TOKEN: &str = "generated";
 /// Name of the file in the cluster directory that contains the admin token.
@@ -107,7 +111,8 @@ impl Plan {
         self.topology()?;
         let dir = ensure_empty_dir(dir, "choose a new directory, or use `nethical node token create` to add a node")?;
         let members = self.members();
-        provision(&dir, HEADER, &self.shared_settings(), &members)?;
+        let expires_at_ns = RealClock::new().wall_ns() + PERMISSION_LIFETIME_NS;
+        provision(&dir, HEADER, &self.shared_settings(), &members, Some(expires_at_ns))?;
         write_atomically(&dir.join(ADMIN_TOKEN_FILE), self.admin_token.as_bytes())?;
         Ok((dir, members))
     }

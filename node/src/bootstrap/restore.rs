@@ -434,11 +434,12 @@ fn write_directories(
     };
     for member in &members {
         let node_dir = dir.join(format!("node-{}", member.id));
-        write_initial_members(&node_dir.join("data"), &members)?;
+        // The permission need not expire, because the startup check against the backup detects a second use.
+        write_initial_members(&node_dir.join("data"), &members, None)?;
         keys::write(&node_dir, &Keyring { node_key_pem: certs::generate_key()?, ..keyring_in(&member.region) })?;
     }
     let keyring = keyring_in("");
-    provision_with_keys(dir, HEADER, &shared_settings, &members, &keyring)?;
+    provision_with_keys(dir, HEADER, &shared_settings, &members, &keyring, None)?;
 
     match former.recovery_key.filter(|key| key.public_key() == keyring.recovery_public_key()) {
         Some(key) => keys::write_recovery_key(dir, &key)?,

@@ -345,8 +345,9 @@ fn print_report(report: &Report) -> anyhow::Result<()> {
         Some(path) => format!("$(cat {})", path.display()),
         None => "ADMIN_TOKEN_OF_THE_FORMER_CLUSTER".to_owned(),
     };
+    let deadline = if report.restore.is_none() { " within 24 hours" } else { "" };
     output::print_line(&format!(
-        "\nCopy each node directory to its host, and start the node there:\n  \
+        "\nCopy each node directory to its host, and start the node there{deadline}:\n  \
          nethical node --config DIRECTORY/config.toml\n\
          Then check the status of the cluster:\n  \
          export NETHICAL_ENDPOINT={endpoint} NETHICAL_TOKEN={token}\n  nethical status\n\

@@ -106,7 +106,7 @@ pub fn provision(
 ) -> anyhow::Result<()> {
     let nodes: Vec<PeerConfig> = initial_members.iter().map(NodeLayout::peer_config).collect();
     let shared = shared_settings(options, directory.token()?);
-    bootstrap::provision(directory.dir(), HEADER, &shared, &nodes)?;
+    bootstrap::provision(directory.dir(), HEADER, &shared, &nodes, None)?;
     if initial_members == current_members {
         return Ok(());
     }

@@ -72,6 +72,26 @@ fn an_empty_node_with_seeds_creates_a_cluster_only_through_init() {
 }
 
 #[test]
+fn an_old_node_directory_does_not_create_an_empty_cluster() {
+    let mut machines = Machines::for_nodes(1);
+    let host = Machines::new_host();
+    machines.run_ok(&format!("nethical init zoo --name zoo --region eu-west-1 --host {host}"));
+    let file = "zoo/node-1/data/initial-members.json";
+    machines.run_ok(&format!("sed '/expires_at/s/\"20[0-9][0-9]-/\"2000-/' {file} >old && mv old {file}"));
+    let readiness = format!("curl -s --noproxy '*' '{}/readyz?verbose'", endpoint(&host));
+
+    machines.start("zoo", &[1]);
+    machines.wait_for_output(&readiness, "it has no valid permission to create one");
+    machines.wait_for_output("cat zoo-1.log", "the permission to create a cluster has expired");
+
+    // The operator confirms that the cluster has never run.
+    machines.kill("zoo");
+    machines.run_ok(&format!("grep -v expires_at {file} >confirmed && mv confirmed {file}"));
+    machines.start("zoo", &[1]);
+    machines.wait_for_output("cat zoo-1.log", "creating a new, empty cluster");
+}
+
+#[test]
 fn a_cluster_that_was_created_while_its_seed_was_down_stops_when_the_seed_returns() {
     let mut machines = Machines::for_nodes(2);
     let host = create(&mut machines, "");

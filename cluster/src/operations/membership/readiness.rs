@@ -111,9 +111,10 @@ impl Membership {
                 "the cluster is created once every initial node runs with its data directory from `nethical init`"
                     .to_owned()
             }
-            (None, None) => "it is looking for its cluster, because a node with an empty data directory never creates \
-                one. Check that join.address lists a running member. If the cluster is new, copy this node's data \
-                directory from `nethical init` again. If no node has its data any more, restore a backup"
+            (None, None) => "it is looking for its cluster, because it has no valid permission to create one. Check \
+                that join.address lists a running member. If no node has its data any more, restore a backup. Only if \
+                the cluster has never run, copy data/initial-members.json from `nethical init` to this node, delete \
+                its line `expires_at`, and restart the node"
                 .to_owned(),
         };
         format!("this node has no bootstrap record yet, and {advice}{}", self.discovery.describe_failures())
