@@ -26,19 +26,21 @@ COPY LICENSE /notices/
 FROM --platform=$BUILDPLATFORM docker.io/library/debian:bookworm-slim AS system
 RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates
 RUN useradd --system --uid 10001 --home-dir /var/lib/nethical --create-home --skel /dev/null nethical
+# If this file exists, a new node refuses a data directory that is not on a volume.
+RUN touch /etc/nethical-image
 
 FROM docker.io/library/debian:bookworm-slim
 # Nodes use the system's CA certificates to connect to object stores, identity providers and
 # notification receivers.
 COPY --from=system /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
-COPY --from=system /etc/passwd /etc/group /etc/
+COPY --from=system /etc/passwd /etc/group /etc/nethical-image /etc/
 COPY --from=system --chown=nethical:nethical /var/lib/nethical /var/lib/nethical
 COPY --from=programs /bin/ /usr/local/bin/
 COPY --from=programs /notices/ /usr/share/doc/nethical/
 COPY config /usr/share/nethical/config
 USER nethical
 WORKDIR /var/lib/nethical
-VOLUME /var/lib/nethical
+# Do not declare a VOLUME. Each container would get a new anonymous volume, which hides a missing --volume.
 ENV NETHICAL_NODE_DATA_DIR=/var/lib/nethical
 ENTRYPOINT ["nethical"]
 CMD ["node"]

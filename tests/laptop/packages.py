@@ -136,6 +136,7 @@ def run_image(artifacts: Path) -> None:
     settings |= {"LISTEN_HTTP": f"{host}:8000", "LISTEN_QUIC": f"{host}:9000", "LISTEN_PEER": f"{host}:9100"}
     options = [f"--env=NETHICAL_{key}={value}" for key, value in settings.items()]
     options += ["--detach", f"--name={name}", "--network=host", *LIMITS]
+    volume = "--volume=/var/lib/nethical"
     decide = [*CURL, "--header", f"authorization: Bearer {token}", f"http://{host}:8000/v1/decisions"]
     nethical = [*PODMAN, "exec", f"--env=NETHICAL_TOKEN={token}", f"--env=NETHICAL_ENDPOINT=http://{host}:8000", name]
 
@@ -144,7 +145,10 @@ def run_image(artifacts: Path) -> None:
     image = subprocess.check_output([*PODMAN, "load", "--quiet"], input=gzip.decompress(archive.read_bytes()))
     image = image.decode().split()[-1]
     try:
-        subprocess.run([*PODMAN, "run", *options, image], check=True, stdout=subprocess.DEVNULL)
+        attached = [option for option in options if option != "--detach"]
+        refused = subprocess.run([*PODMAN, "run", "--rm", *attached, image], capture_output=True, timeout=60)
+        assert refused.returncode == 3 and b"is not on a volume" in refused.stderr, refused
+        subprocess.run([*PODMAN, "run", *options, volume, image], check=True, stdout=subprocess.DEVNULL)
         create = [*nethical, "nethical", "tenant", "put", "shop"]
         wait_until("the tenant exists", lambda: subprocess.run(create, capture_output=True).returncode == 0)
         wait_until("the image blocks an action", lambda: b'"block"' in subprocess.check_output(decide))

@@ -95,6 +95,14 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
+    fn a_path_is_on_the_root_mount_unless_it_is_in_another_mount() {
+        for (path, expected) in [("/", true), ("/process", true), ("/proc", false), ("/proc/1", false)] {
+            assert_eq!(is_on_root_mount(Path::new(path)), expected, "{path}");
+        }
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
     fn a_socket_can_be_bound_in_a_deep_directory() {
         let root = tempfile::tempdir().unwrap();
         let directory = root.path().join("d".repeat(200));

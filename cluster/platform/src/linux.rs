@@ -71,6 +71,15 @@ pub fn is_listener_of(address: SocketAddrV4, uid: u32) -> Option<bool> {
     }))
 }
 
+/// Returns `true` if the absolute, canonical `path` is known to be on the root mount, and not on a file
+/// system or bind mount below it. Returns `false` on macOS.
+pub fn is_on_root_mount(path: &Path) -> bool {
+    let Ok(table) = fs::read_to_string("/proc/self/mountinfo") else { return false };
+    // The fifth column is the mount point, in which a space is escaped.
+    let mut mount_points = table.lines().filter_map(|line| line.split(' ').nth(4));
+    !mount_points.any(|mount_point| mount_point != "/" && path.starts_with(mount_point.replace(r"\040", " ")))
+}
+
 /// Disables transparent huge pages for this process, if possible.
 pub fn disable_huge_pages() {
     let _ = rustix::thread::disable_transparent_huge_pages(true);

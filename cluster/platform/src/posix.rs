@@ -39,6 +39,10 @@ pub fn socket_path(directory: &Path, name: &str) -> io::Result<(File, PathBuf)> 
     Ok((File::open(directory)?, directory.join(name)))
 }
 
+pub fn is_on_root_mount(_: &Path) -> bool {
+    false
+}
+
 pub fn is_listener_of(_: SocketAddrV4, _uid: u32) -> Option<bool> {
     None
 }

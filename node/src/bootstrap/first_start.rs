@@ -50,6 +50,9 @@ const HEADER: &str = "Written when this node first started. Environment variable
 /// Name of the file that lists the members at the time of joining.
 const MEMBERS_FILE: &str = "members.json";
 
+/// A file that exists only in the container image (`deploy/Dockerfile`).
+const IMAGE_MARKER: &str = "/etc/nethical-image";
+
 /// Interval at which a waiting node checks whether `nethical init` has provisioned it.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of such intervals for which the node then waits for `nethical init` to release its lock.
@@ -171,10 +174,12 @@ pub async fn initialize(config: NodeConfig, shared_settings: Settings) -> anyhow
 /// nodes can inherit `shared_settings`.
 ///
 /// # Errors
-/// Fails with exit code 3 if the directory belongs to an existing node, or the cluster refuses the node.
+/// Fails with exit code 3 if the directory belongs to an existing node, if it would be deleted with its
+/// container, or if the cluster refuses the node.
 pub async fn provision(config: &NodeConfig, shared_settings: Settings) -> anyhow::Result<()> {
     let data_dir = &config.data_dir;
     create_private_dir(data_dir)?;
+    check_persistent(data_dir)?;
     let disk = RealDisk::new(data_dir).with_context(|| format!("opening the data directory {}", data_dir.display()))?;
     let _lock = disk.lock().with_context(|| format!("locking the data directory {}", data_dir.display()))?;
     let keyring_file = open_unused_keyring(config)?;
@@ -216,6 +221,24 @@ pub async fn provision(config: &NodeConfig, shared_settings: Settings) -> anyhow
         ));
     }
     Ok(())
+}
+
+/// Fails if this is the container image and the data directory is not on a volume. A recreated container
+/// could not detect that it has lost its data, so the first one must not start.
+fn check_persistent(data_dir: &Path) -> anyhow::Result<()> {
+    if !Path::new(IMAGE_MARKER).exists() {
+        return Ok(());
+    }
+    let path = data_dir.canonicalize().with_context(|| format!("resolving {}", data_dir.display()))?;
+    if !nethical_platform::is_on_root_mount(&path) {
+        return Ok(());
+    }
+    let path = path.display();
+    let message = format!(
+        "the data directory {path} is not on a volume, so the node's holds, policies and audit trail would be deleted \
+         with this container; create the container with `--volume nethical:{path}`"
+    );
+    Err(exit_error(Exit::Refused, message))
 }
 
 /// Returns the error for a file or directory that a node has already used.
