@@ -13,10 +13,11 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use nethical_audit_store::AuditStore;
+use nethical_audit_store::damage::MissingRecords;
 use nethical_audit_store::drop_criteria::DropCriteria;
 use nethical_env::Env;
 use nethical_protocol::control::TenantSpec;
-use nethical_protocol::error::Problem;
+use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_raft::group::{Group, Progress};
 use nethical_raft::wal::Wal;
@@ -45,6 +46,8 @@ pub mod split;
 
 /// Maximum number of audit logs with unreadable segments that a node names in a status response.
 const UNREADABLE_LOGS_MAX: usize = 16;
+/// Retry delay for an action that is refused until an operator has recovered an audit log.
+const LOST_RECORDS_RETRY_MS: u64 = 1_000;
 
 /// The Raft replicas on this node.
 pub struct LocalReplicas {
@@ -145,6 +148,28 @@ impl LocalReplicas {
     pub fn is_disk_stalled(&self) -> bool {
         let now = self.env.clock.now();
         self.wal.is_stalled() || self.audit_stores.read().values().any(|store| store.is_stalled(now))
+    }
+
+    /// Lists the records that the segment writers on this node need and could not fetch.
+    pub(crate) fn missing_audit_records(&self) -> Vec<MissingRecords> {
+        self.audit_stores.read().values().filter_map(|store| store.missing_records()).collect()
+    }
+
+    /// Checks that the audit log of `partition` and the cluster log can still be written.
+    ///
+    /// # Errors
+    /// Returns `not-ready` if the only replica of either log has lost records. Its Raft group can never
+    /// take another snapshot, so further decisions would fill the write-ahead log, and never be checkpointed.
+    pub(crate) fn check_audit_logs(&self, partition: GroupId) -> Result<(), Problem> {
+        let missing = |group| self.audit_store(group).and_then(|store| store.missing_records());
+        let lost =
+            [partition, GroupId::CONTROL].into_iter().filter_map(missing).find(|records| records.is_only_replica);
+        let Some(MissingRecords { group, .. }) = lost else { return Ok(()) };
+        let detail = format!(
+            "the audit log of partition {group} has lost records, so new decisions cannot be recorded; run `nethical \
+             status`"
+        );
+        Err(Problem::new(Code::NotReady, detail).retry_after_ms(LOST_RECORDS_RETRY_MS))
     }
 
     /// Describes the first unreadable offloaded segment of each audit log that has one. Lists at

@@ -72,7 +72,9 @@ pub fn decide_as_leader(
     actions: Vec<Arc<Action>>,
     until: Duration,
 ) -> BoxFuture<'static, Attempt> {
-    if let Err(problem) = leader_state.check_may_decide() {
+    let may_decide =
+        router.replicas.check_audit_logs(leader_state.group()).and_then(|()| leader_state.check_may_decide());
+    if let Err(problem) = may_decide {
         let leader = None;
         let answers = fail_all(&actions, problem);
         return async move { Attempt { answers, leader } }.boxed();

@@ -323,6 +323,30 @@ fn slow_a_hung_store_fails_a_restore_and_one_confirmation_restarts_the_cluster()
 }
 
 #[test]
+fn a_single_node_that_has_lost_audit_records_says_so_and_makes_no_decisions() {
+    let mut cluster = BackedUpCluster::with_layout(&[1], 1, "--backup $BACKUP", None);
+    assert_eq!(cluster.verdict("other", "read"), "allow");
+    cluster.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
+    cluster.machines.kill("zoo");
+
+    // A restored partition starts from a snapshot, so its Raft log does not have the earlier records.
+    let host = cluster.successor.clone();
+    cluster.run_ok(&format!(
+        "nethical init zoo2 --restore $BACKUP --take-over --cluster zoo --region eu-west-1 --host {host}"
+    ));
+    cluster.machines.set_variable("NETHICAL_ENDPOINT", endpoint(&host));
+    cluster.machines.start("zoo2", &[1]);
+    cluster.wait_for_output("nethical status -o json", HEALTHY);
+    cluster.machines.kill("zoo2");
+    cluster.run_ok("for file in zoo2/node-1/data/audit/00002-1/*.seg; do : >$file; done");
+    cluster.machines.start("zoo2", &[1]);
+
+    let status = cluster.wait_for_output("nethical status -o json", "so new decisions cannot be recorded");
+    assert!(status.contains("all agents must wait") && status.contains("has lost audit records 0 to"), "{status}");
+    assert_eq!(cluster.verdict("other", "read"), "not-ready");
+}
+
+#[test]
 #[ignore = "slow: restarts a cluster, and needs libfaketime"]
 fn slow_after_a_long_weekend_the_backup_is_stale_and_the_cluster_starts_unattended() {
     let mut cluster = BackedUpCluster::start("--backup $BACKUP", None);

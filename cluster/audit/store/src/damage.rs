@@ -8,12 +8,13 @@
 //! remains, and it is never repaired.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::io;
 use std::ops::{Range, RangeInclusive};
 use std::sync::atomic::Ordering;
 
 use nethical_audit::segment::{DefectKind, SegmentDefect};
-use nethical_protocol::ids::LogId;
+use nethical_protocol::ids::{GroupId, LogId};
 
 use super::{AuditStore, Inner};
 
@@ -43,6 +44,39 @@ pub struct Damage {
     pub has_wrong_content: bool,
     /// The reason why the last repair failed. It is empty before the first attempt.
     pub last_repair_error: String,
+}
+
+/// Records that a Raft snapshot covers, but that neither the local segments nor another replica have
+/// provided. The segment writer cannot write any later record without them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MissingRecords {
+    /// The Raft group that owns the log.
+    pub group: GroupId,
+    /// Index of the first missing leaf.
+    pub first: u64,
+    /// Index of the last missing leaf.
+    pub last: u64,
+    /// `true` if the log has no other replica, so that waiting cannot help.
+    pub is_only_replica: bool,
+}
+
+impl fmt::Display for MissingRecords {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { group, first, last, .. } = self;
+        if self.is_only_replica {
+            write!(
+                formatter,
+                "the only replica of partition {group} has lost audit records {first} to {last}, because a segment \
+                 file is corrupt or missing; restore a backup (docs/operations/disaster-recovery.md)"
+            )
+        } else {
+            write!(
+                formatter,
+                "the replica of partition {group} needs audit records {first} to {last}, but no other replica has \
+                 provided them; start any nodes that are down"
+            )
+        }
+    }
 }
 
 /// Returns the error for a read of a record in the lost segment with these `leaves`.
@@ -84,6 +118,25 @@ impl AuditStore {
         let stored = self.size_and_root().0;
         let expected = self.tail.first();
         (stored < expected).then_some((stored, expected))
+    }
+
+    /// Returns the leaves of the [gap](AuditStore::gap) if the last attempt to fetch them has failed.
+    pub fn missing_records(&self) -> Option<MissingRecords> {
+        let failed_fetch = (*self.failed_fetch.lock())?;
+        (failed_fetch.first == self.progress.borrow().written).then_some(failed_fetch)
+    }
+
+    /// Records that no replica has provided the `missing` records, and logs each change.
+    pub(super) fn record_failed_fetch(&self, missing: MissingRecords) {
+        let previous = self.failed_fetch.lock().replace(missing);
+        if previous == Some(missing) {
+            return;
+        }
+        if missing.is_only_replica {
+            tracing::error!("{missing}");
+        } else {
+            tracing::warn!("{missing}");
+        }
     }
 
     /// Works like [`AuditStore::gap`], but treats fetched leaves as missing until they are synced

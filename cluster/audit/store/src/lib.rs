@@ -58,7 +58,7 @@ mod tiles;
 pub mod warm;
 mod watchdog;
 
-use damage::DamagedSegments;
+use damage::{DamagedSegments, MissingRecords};
 use frames::FrameLocation;
 use search::IndexSummary;
 pub use search::cache::IndexCache;
@@ -81,6 +81,8 @@ pub struct AuditStore {
     /// Number of leaves covered by the latest snapshot. Any of these leaves that are missing
     /// locally are fetched from other replicas.
     snapshot_leaves: AtomicU64,
+    /// The leaves that the segment writer last failed to fetch. It may have fetched them since.
+    failed_fetch: Mutex<Option<MissingRecords>>,
     /// Signers of this log's most recent checkpoint.
     pub signers: Mutex<Option<Arc<Signers>>>,
     /// The most recently published checkpoint. The lock is held while the next checkpoint is
@@ -333,6 +335,7 @@ impl AuditStore {
             expected_root: Mutex::new(None),
             is_stopped: AtomicBool::new(false),
             snapshot_leaves: AtomicU64::new(0),
+            failed_fetch: Mutex::new(None),
             signers: Mutex::default(),
             published_checkpoint: tokio::sync::Mutex::new(None),
             files_lock: tokio::sync::RwLock::new(()),

@@ -361,7 +361,7 @@ impl Recovery<'_> {
         }
         // With a substituted header, the file is used only if it contains a valid record.
         let Some(scan) = scan_to_end(&bytes).filter(|scan| has_header || scan.next_index() > first) else {
-            if self.hot_files.is_empty() {
+            if self.hot_files.is_empty() && bytes.len() <= HEADER_BYTES {
                 // Power was lost while the file was being created. None of its content was ever
                 // reported as durable, so the file can be deleted.
                 tracing::warn!(name, "deleting an audit segment file that has no valid header");
@@ -376,6 +376,10 @@ impl Recovery<'_> {
         if valid_bytes < bytes.len() as u64 {
             sometimes!(true, "an audit segment's torn tail was truncated");
             log_truncation(name, &scan, bytes.len() as u64 - valid_bytes);
+        }
+        if scan.is_corrupt_before_end() {
+            // The intact records after the corruption may exist nowhere else.
+            nethical_env::replace_atomically(self.disk, &self.dir, &format!("{name}.aside"), bytes.clone()).await?;
         }
         let Some(writer) = scan.into_writer() else {
             // Records cannot be appended to this file, because it already has a footer. It was not

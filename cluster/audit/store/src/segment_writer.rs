@@ -24,6 +24,7 @@ use nethical_env;
 use nethical_env::{Clock, timeout};
 use nethical_protocol::{always, buggify, probe, sometimes};
 
+use super::damage::MissingRecords;
 use super::host::{Host, RawRecord};
 use super::recovery::MANIFEST;
 use super::{AuditStore, ClosedSegment, create_segment, log_dir};
@@ -271,6 +272,9 @@ impl AuditStore {
             self.snapshot_leaves.fetch_max(until, Ordering::SeqCst);
             let count = (until - from).min(if buggify!("seal.fetch-one") { 1 } else { FETCH_LEAVES_MAX });
             let Some(fetched) = self.fetch_from_peers(host, from, count).await else {
+                let group = self.log.group;
+                let is_only_replica = host.nodes(self.log).is_empty();
+                self.record_failed_fetch(MissingRecords { group, first: from, last: until - 1, is_only_replica });
                 host.clock().sleep(Duration::from_millis(500)).await;
                 continue;
             };

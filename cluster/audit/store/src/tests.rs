@@ -212,6 +212,20 @@ async fn footers_replace_a_lost_manifest_and_later_segments_are_set_aside_if_bot
 }
 
 #[tokio::test]
+async fn recovery_keeps_a_copy_of_the_intact_records_in_a_corrupt_open_segment() {
+    let (name, intact) = closed();
+    for corrupt in [0..512, 2_000..2_001] {
+        let mut bytes = intact[..5_000].to_vec();
+        bytes[corrupt].iter_mut().for_each(|byte| *byte ^= 1);
+
+        let store = opened(&bytes, &name).await;
+
+        let copy = nethical_env::read_all(&*store.disk, &store.path(&format!("{name}.aside"))).await;
+        assert!(copy.is_ok_and(|copy| copy == bytes));
+    }
+}
+
+#[tokio::test]
 async fn reads_and_the_scrubber_record_corruption_and_a_clean_scrub_clears_it() {
     let (disk, _) = populated_disk().await;
     let (name, bytes) = closed_at(256);

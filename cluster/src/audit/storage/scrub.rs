@@ -66,7 +66,9 @@ pub async fn run(storage: Arc<AuditStorage>) {
 
         let damages = storage.replicas.audit_stores().into_iter().flat_map(|store| store.damages());
         let leaves: u64 = damages.map(|damage| damage.last - damage.first + 1).sum();
-        metrics::gauge!(DAMAGED_LEAVES).set(leaves as f64);
+        let missing = storage.replicas.missing_audit_records();
+        let missing: u64 = missing.iter().map(|records| records.last - records.first + 1).sum();
+        metrics::gauge!(DAMAGED_LEAVES).set((leaves + missing) as f64);
     }
 }
 

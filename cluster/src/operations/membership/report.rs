@@ -41,7 +41,11 @@ impl ReportRequestV1 {
         });
         let clock = membership.clock_monitor.warning(&*env.clock);
         let clock = clock.map(|warning| format!("node {}: {warning}", membership.options.node));
+        let missing_records = membership.replicas.missing_audit_records();
+        let missing_records =
+            missing_records.iter().map(|missing| format!("node {}: {missing}", membership.options.node));
         let warnings = [membership.home_warning(), replica_warning, overload, clock];
+        let warnings = warnings.into_iter().flatten().chain(mismatches).chain(missing_records);
         NodeReportV1 {
             node: membership.options.node.0,
             pid: membership.options.pid,
@@ -56,7 +60,7 @@ impl ReportRequestV1 {
             is_ready: membership.is_ready(),
             health: membership.local_health(),
             is_test_write_pending,
-            warnings: warnings.into_iter().flatten().chain(mismatches).chain(seeds::warnings(&membership)).collect(),
+            warnings: warnings.chain(seeds::warnings(&membership)).collect(),
             settings: local_settings::from_options(&membership.options),
             outages: membership.outages(),
             detector: membership.context.detector.status(),
@@ -111,6 +115,9 @@ fn unavailable_reason(membership: &Membership, group: &Group) -> Option<String> 
         return Some(problem.detail);
     }
     let replica = membership.replicas.partition(group.id())?;
+    if let Err(problem) = membership.replicas.check_audit_logs(group.id()) {
+        return Some(problem.detail);
+    }
     let leadership_error = || replica.leadership_error.lock().clone().map(|problem| problem.detail);
     match replica.leader_state() {
         Some(leader_state) => leader_state.check_may_decide().err().map(|problem| problem.detail),
