@@ -69,12 +69,12 @@ demo *args:
 # minutes; use `bench 20` for a short run. `bench audit [RECORDS]` benchmarks the audit trail with a million
 # records by default, and `bench audit-10m` with ten million. Both print how much disk space they need.
 # `bench evaluation` benchmarks the detectors, policy evaluation and the ledger without a cluster.
-# Benchmark a cluster, or run one of these benchmarks: audit, audit-10m, evaluation, sums.
+# Benchmark a cluster, or run one of these benchmarks: aggregates, audit, audit-10m, evaluation.
 bench what='' *args:
     case '{{what}}' in \
       audit) cargo bench --locked -p nethical-cluster --bench audit -- {{ if args == '' { '1000000' } else { args } }} ;; \
       evaluation) cargo bench --locked -p nethical-policy --bench evaluation -- {{args}} ;; \
-      sums) cargo bench --locked -p nethical-cluster --bench sums ;; \
+      aggregates) cargo bench --locked -p nethical-cluster --bench aggregates ;; \
       audit-10m) cargo bench --locked -p nethical-cluster --bench audit -- 10000000 ;; \
       *) cargo run --release --quiet -p nethical-tests --bin bench -- {{what}} {{args}} ;; \
     esac

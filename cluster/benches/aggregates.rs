@@ -1,7 +1,7 @@
 //! Benchmarks the hourly aggregates on one month of decisions, spread over three logs in a
 //! temporary directory.
 //!
-//! `just bench sums` prints the time taken to aggregate all decisions, to rank agents, and to run
+//! `just bench aggregates` prints the time taken to aggregate all decisions, to rank agents, and to run
 //! the queries of a monthly report. Set `NETHICAL_BENCH_DECISIONS` to change the number of
 //! decisions from the default of ten million. Agents and tools are drawn uniformly, which is the
 //! worst case because it produces the most aggregate rows. The time to translate keyed ids
