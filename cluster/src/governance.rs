@@ -4,10 +4,10 @@
 //! These modules handle API operations and run background tasks. The checks on an action that they
 //! configure run in [`crate::decide`] and in the ledger.
 
-pub mod admission;
 pub mod agents;
 pub mod approvals;
 pub mod auth;
+pub mod bans;
 pub mod erasure;
 pub mod holds;
 pub mod policy;

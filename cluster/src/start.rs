@@ -27,9 +27,9 @@ use crate::audit::signing::key_store::SigningKeyStore;
 use crate::audit::storage::{scrub, text_index, warm_tier};
 use crate::control::state::compile_cache::CompileCache;
 use crate::decide::kek_store::KekStore;
-use crate::governance::admission::gossip;
 use crate::governance::agents::{self, names};
 use crate::governance::auth::{admin_keys, issuer_keys};
+use crate::governance::bans::gossip;
 use crate::governance::erasure::close;
 use crate::governance::quota::lease;
 use crate::governance::tenants::deletion;
@@ -80,7 +80,7 @@ const BACKGROUND_TASKS: [(&str, TaskKind, TaskFactory); 28] = [
     ("rebalance", TaskKind::Cancellable, |handles| rebalance::run(handles.membership.clone()).boxed()),
     ("membership-check", TaskKind::Uncancellable, |handles| removal::run(handles.membership.clone()).boxed()),
     ("lease-renewal", TaskKind::Cancellable, |handles| lease::run_renewals(handles.quota.clone()).boxed()),
-    ("bans", TaskKind::Cancellable, |handles| gossip::run(handles.admission.clone()).boxed()),
+    ("bans", TaskKind::Cancellable, |handles| gossip::run(handles.ban_sharing.clone()).boxed()),
     ("scrub", TaskKind::Uncancellable, |handles| scrub::run(handles.storage.clone()).boxed()),
     ("warm-tier", TaskKind::Uncancellable, |handles| warm_tier::run(handles.storage.clone()).boxed()),
     ("text-index", TaskKind::Uncancellable, |handles| text_index::run(handles.storage.clone()).boxed()),

@@ -31,10 +31,10 @@ use crate::decide::external_detector::ExternalDetector;
 use crate::decide::kek_store::KekStore;
 use crate::decide::keys::EncryptionKeys;
 use crate::decide::scheduler::{Pools, Scheduler};
-use crate::governance::admission::{self, AdmissionState};
 use crate::governance::agents::{self, Agents};
 use crate::governance::approvals::{self, Approvals};
 use crate::governance::auth::{self, Auth};
+use crate::governance::bans::{self, BanSharing};
 use crate::governance::erasure::{self, Erasure};
 use crate::governance::holds::{self, Holds};
 use crate::governance::policy::{self, Policies};
@@ -103,7 +103,7 @@ pub struct NodeHandles {
     pub splits: Arc<Splits>,
     pub router: Arc<Router>,
     pub stats: Arc<Stats>,
-    pub admission: Arc<AdmissionState>,
+    pub ban_sharing: Arc<BanSharing>,
     pub cluster_keys: Arc<ClusterKeys>,
     pub backups: Arc<Backups>,
     pub checksums: Arc<Checksums>,
@@ -234,7 +234,7 @@ impl NodeHandles {
                 reader, signer, proofs, quota, active_tenants; defaults: forwarded; }
             stats = Stats { uses: env, options, topology, rpc, control_cache, replicas, reader,
                 segment_writer, agents; defaults: sla, refusals, refusals_erased_through; }
-            admission = AdmissionState { uses: env, topology, rpc; defaults: bans; }
+            ban_sharing = BanSharing { uses: env, topology, rpc; defaults: bans; }
             cluster_keys = ClusterKeys { uses: control, auth, repository; defaults: generation_lock, rotation_lock; }
             backups = Backups { uses: env, options, topology, rpc, keys, replicas, control, storage;
                 owns: repository, started_at; defaults: verification; }
@@ -246,7 +246,7 @@ impl NodeHandles {
             handles = NodeHandles { uses: env, options, topology, keyring, host_status, rpc, supervision, control_cache,
                 keys, context, replicas, repair, control, reader, signer, proofs, rotation, segment_writer, storage,
                 agents, erasure, approvals, auth, holds, membership, policy, quota, notifications, tenants, splits,
-                router, stats, admission, cluster_keys, backups, checksums, upgrades; owns: decider;
+                router, stats, ban_sharing, cluster_keys, backups, checksums, upgrades; owns: decider;
                 defaults: rpc_handlers; }
         }
         handles
@@ -278,7 +278,7 @@ impl NodeHandles {
         split::register_rpcs(&self.splits, &mut handlers);
         route::register_rpcs(&self.router, &mut handlers);
         stats::register_rpcs(&self.stats, &mut handlers);
-        admission::register_rpcs(&self.admission, &mut handlers);
+        bans::register_rpcs(&self.ban_sharing, &mut handlers);
         cluster_keys::register_rpcs(&self.cluster_keys, &mut handlers);
         backup::register_rpcs(&self.backups, &mut handlers);
         checksums::register_rpcs(&self.checksums, &mut handlers);

@@ -38,7 +38,7 @@ pub fn build_bans(config: &NodeConfig, handles: &NodeHandles) -> Arc<Bans> {
     if config.admin_token.is_none() {
         exempt_networks.extend(["127.0.0.0/8", "::1"].map(|loopback| loopback.parse::<Network>().expect("a network")));
     }
-    Arc::new(Bans::with_exempt_networks(exempt_networks, &handles.admission))
+    Arc::new(Bans::with_exempt_networks(exempt_networks, &handles.ban_sharing))
 }
 
 /// Creates the node's admission control.

@@ -12,9 +12,9 @@ use crate::audit::proofs::messages::{CosignRequestV1, CoverRequestV1, PublishedR
 use crate::audit::reader::messages::{DecryptBodiesRequestV1, LeavesRequestV1, RecordsRequestV1, SearchRequestV1};
 use crate::audit::segment_writer::{SegmentPartRequestV1, SegmentRequestV1};
 use crate::audit::storage::messages::{FsckRequestV1, TiersRequestV1};
-use crate::governance::admission::bans::BansV1;
 use crate::governance::agents::messages::{AgentRequestV1, AgentsRequestV1};
 use crate::governance::approvals::messages::{ApprovalsRequestV1, HookEventRequestV1, ResolveApprovalRequestV1};
+use crate::governance::bans::table::BansV1;
 use crate::governance::erasure::messages::{ErasuresRequestV1, KekRequestV1};
 use crate::governance::holds::messages::{HasActedRequestV1, HeldAgentsRequestV1, HoldAgentRequestV1};
 use crate::governance::quota::messages::{

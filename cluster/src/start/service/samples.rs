@@ -12,7 +12,7 @@ use nethical_raft::codec::{self, LogIdV1, VoteV1};
 
 use crate::control::state::transfer::{ControlPageV1, SnapshotCursorV1};
 use crate::control::state::{ControlCommandV1, EventV1, RevisionedEventV1};
-use crate::governance::admission::bans::{BanV1, BansV1};
+use crate::governance::bans::table::{BanV1, BansV1};
 use crate::replicas::control_sync::messages::{
     ChangeRequestV1, ControlChangeV1, FetchControlRequestV1, FetchControlResponseV1,
 };

@@ -1,6 +1,6 @@
 //! Bans clients that repeatedly exceed size limits, violate the protocol or present invalid
 //! credentials. The listeners of all nodes then ignore the client's address for a limited time (see
-//! [`nethical_cluster::governance::admission::bans`]).
+//! [`nethical_cluster::governance::bans::table`]).
 //!
 //! Each successful request cancels out one bad request. This prevents a single misbehaving caller
 //! from causing a ban for the many callers that share its address.
@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use metrics::{counter, gauge};
 
-use nethical_cluster::governance::admission::AdmissionState;
-use nethical_cluster::governance::admission::bans::{BAD_REQUESTS_MAX, Bans as Table};
+use nethical_cluster::governance::bans::BanSharing;
+use nethical_cluster::governance::bans::table::{BAD_REQUESTS_MAX, Bans as Table};
 use nethical_env::Clock;
 use nethical_env::clock::RealClock;
 use nethical_protocol::error::Code;
@@ -65,7 +65,7 @@ impl std::fmt::Debug for Bans {
 impl Bans {
     /// Creates a view of the ban table that this node shares with other nodes. Addresses in
     /// `exempt_networks` are never banned.
-    pub fn with_exempt_networks(exempt_networks: Vec<Network>, node_state: &AdmissionState) -> Self {
+    pub fn with_exempt_networks(exempt_networks: Vec<Network>, node_state: &BanSharing) -> Self {
         Self { exempt_networks, table: node_state.bans.clone(), clock: node_state.env.clock.clone() }
     }
 

@@ -1,7 +1,7 @@
 //! Temporary bans of client IP addresses. Every node enforces the bans on its client connections.
 //!
 //! Each ban of an address lasts twice as long as the previous one, up to an hour. Bans spread by
-//! gossip ([`crate::governance::admission::gossip`]). They are not written to a replicated log,
+//! gossip ([`crate::governance::bans::gossip`]). They are not written to a replicated log,
 //! because unauthenticated clients could then fill that log. Each ban has a per-address sequence
 //! number. When gossip brings a known ban back to a node, the node recognises the number and does
 //! not restart the ban.

@@ -6,13 +6,13 @@ use nethical_env::Env;
 
 use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
-use bans::{Bans, BansV1};
+use table::{Bans, BansV1};
 
-pub mod bans;
 pub(crate) mod gossip;
+pub mod table;
 
-/// The admission control state that this node exchanges with other nodes.
-pub struct AdmissionState {
+/// The handles that this node needs to exchange its bans with other nodes.
+pub struct BanSharing {
     pub env: Env,
     pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,
@@ -21,6 +21,6 @@ pub struct AdmissionState {
 }
 
 rpcs! {
-    AdmissionState;
+    BanSharing;
     116: BansV1 => BansV1;
 }

@@ -8,8 +8,8 @@ use futures::future::join_all;
 use nethical_env::timeout;
 use nethical_protocol::ids::NodeId;
 
-use crate::governance::admission::AdmissionState;
-use crate::governance::admission::bans::BansV1;
+use crate::governance::bans::BanSharing;
+use crate::governance::bans::table::BansV1;
 
 /// Interval between gossip rounds when there is no new ban. A node that was unreachable learns all
 /// active bans within this time.
@@ -21,17 +21,17 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 impl BansV1 {
     /// Merges the sender's bans and responds with this node's bans.
-    pub(crate) async fn handle(self, admission: Arc<AdmissionState>, _: NodeId) -> BansV1 {
-        let now = admission.env.clock.now();
-        admission.bans.merge_gossip(&self.bans, now);
-        BansV1 { bans: admission.bans.export_gossip(now) }
+    pub(crate) async fn handle(self, sharing: Arc<BanSharing>, _: NodeId) -> BansV1 {
+        let now = sharing.env.clock.now();
+        sharing.bans.merge_gossip(&self.bans, now);
+        BansV1 { bans: sharing.bans.export_gossip(now) }
     }
 }
 
 /// Exchanges bans with all other nodes. Runs until the node stops.
-pub async fn run(admission: Arc<AdmissionState>) {
-    let clock = admission.env.clock.clone();
-    let bans = &admission.bans;
+pub async fn run(sharing: Arc<BanSharing>) {
+    let clock = sharing.env.clock.clone();
+    let bans = &sharing.bans;
     loop {
         let _ = timeout(&*clock, ROUND_INTERVAL, bans.ban_added.notified()).await;
         let local = BansV1 { bans: bans.export_gossip(clock.now()) };
@@ -40,8 +40,8 @@ pub async fn run(admission: Arc<AdmissionState>) {
         if local.bans.is_empty() {
             continue;
         }
-        let peers = admission.topology.peers();
-        let responses = join_all(peers.iter().map(|peer| admission.rpc.call(*peer, &local, TIMEOUT))).await;
+        let peers = sharing.topology.peers();
+        let responses = join_all(peers.iter().map(|peer| sharing.rpc.call(*peer, &local, TIMEOUT))).await;
         for remote in responses.into_iter().filter_map(|response| response.ok().flatten()) {
             bans.merge_gossip(&remote.bans, clock.now());
         }
