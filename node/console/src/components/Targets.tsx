@@ -27,12 +27,12 @@ const LIFETIMES = [
 
 export const isAddress = ({ danger }: Target) => danger === "address";
 
-/** Formats targets as in `reads_secrets of /srv/shop/.env for agent coder in /srv/shop`. */
+/** Formats targets as in `/srv/shop/.env (reads secrets) for agent coder in /srv/shop`. */
 export function describeTargets(targets: Target[], { agent, user, is_user_unverified, workspace }: Scope): string {
   const describeOne = (target: Target) =>
     isAddress(target)
       ? `${target.object} in ${target.usage}`
-      : `${target.danger} of ${target.object}${target.is_exact_call ? " (this exact call only)" : ""}`;
+      : `${target.object} (${target.danger.replaceAll("_", " ")}${target.is_exact_call ? "; this exact call only" : ""})`;
   const unnamed = workspace ? "" : " and all of its unnamed users";
   const owner = user ? ` and ${is_user_unverified ? "unverified user" : "user"} ${user}` : unnamed;
   return `${targets.map(describeOne).join(", ")} for agent ${agent}${owner}${workspace ? ` in ${workspace}` : ""}`;
