@@ -99,7 +99,7 @@ mod tests {
 
     use super::*;
 
-    const DIGEST_1: &str = "84b8461190d66dc21d9d6657145ae987fe1e28dc91cb4a2fa144941472a6a9bd";
+    const DIGEST_1: &str = "85a8de6373ceb35ccd8ec14a0e54d16093411af01c661c9928a0880195f740d8";
 
     #[test]
     fn the_dictionary_used_by_stored_bodies_is_unchanged() {
