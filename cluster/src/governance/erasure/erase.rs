@@ -524,7 +524,7 @@ impl PartitionReports {
         let Some(group) = self.full_partitions().next() else { return Ok(()) };
         let detail = format!(
             "cannot erase more records: partition {group} has reached the maximum of {ERASED_PER_GROUP_MAX} erased \
-             people and agents; the remaining records become unreadable when their retention period ends"
+             people and agents; the remaining records become unreadable only if their retention period ends"
         );
         Err(Problem::new(Code::InvalidChange, detail))
     }
