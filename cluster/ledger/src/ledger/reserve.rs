@@ -26,7 +26,7 @@ use crate::quota::reservation::{EXPIRED_MAC, Reservation, ReservationKey};
 const SECOND_NS: u64 = 1_000_000_000;
 
 impl Ledger {
-    /// Returns the number of live reservations.
+    /// Returns the number of reservations, including overdue ones.
     pub fn reservation_count(&self) -> usize {
         self.reservations.len()
     }
@@ -103,14 +103,21 @@ impl Ledger {
         self.next_leaf += 1;
         let tenant = reservation.agent.tenant;
 
-        let release = SettleV1::release(key.slot, tenant, key.leaf_index, EXPIRED_MAC);
-        let basis = CostBasisV1 { source: reservation.billing.source, is_estimated: true };
-        let settlement =
-            SettleV1 { is_release: false, used: reservation.billing.expiry_charges.clone(), basis, ..release };
+        let settlement = SettleV1 {
+            slot: key.slot,
+            tenant,
+            decision: key.leaf_index,
+            content: EXPIRED_MAC,
+            is_release: false,
+            used: reservation.billing.expiry_charges.clone(),
+            unreserved_cost: None,
+            basis: CostBasisV1 { source: reservation.billing.source, is_estimated: true },
+        };
         let settled = self.close_reservation(key, &reservation, ReservationOutcomeV1::Expired, &settlement);
         self.expired_items.push(ExpiredItem { leaf_index, kind: ExpiredKindV1::Reservation(settled) });
 
-        // The reservation stays as overdue. Its end is recorded only if it cannot be settled late.
+        // Keep the reservation for a late settlement if there is room. Otherwise, record in the
+        // deduplication table that it has expired.
         if self.reservations.may_keep_overdue(tenant) {
             let until_ns = self.now_ns.saturating_add(RESERVATION_GRACE_S * SECOND_NS);
             reservation.reserved_units.retain(|reserved| self.quota.reserves_units(reserved, self.now_ns));
