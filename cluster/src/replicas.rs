@@ -159,7 +159,8 @@ impl LocalReplicas {
     ///
     /// # Errors
     /// Returns `not-ready` if the only replica of either log has lost records. Its Raft group can never
-    /// take another snapshot, so further decisions would fill the write-ahead log, and never be checkpointed.
+    /// take another snapshot, so further decisions would fill the write-ahead log, and no checkpoint
+    /// would cover them.
     pub(crate) fn check_audit_logs(&self, partition: GroupId) -> Result<(), Problem> {
         let missing = |group| self.audit_store(group).and_then(|store| store.missing_records());
         let lost =

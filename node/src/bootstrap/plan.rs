@@ -27,6 +27,7 @@ use crate::host::{self, PORTS};
 /// peer ports.
 const INITIAL_MEMBERS_MAX: u64 = (PORTS[2] - PORTS[1]) as u64;
 /// Time for which new node directories can create their cluster. kubeadm's bootstrap tokens last as long.
+/// The output of `nethical init` and the documentation also state this time.
 const PERMISSION_LIFETIME_NS: u64 = 24 * 60 * 60 * 1_000_000_000;
 /// The value of `--admin-token` that requests a randomly generated token.
 const GENERATE_TOKEN: &str = "generated";

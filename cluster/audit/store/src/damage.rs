@@ -46,8 +46,8 @@ pub struct Damage {
     pub last_repair_error: String,
 }
 
-/// Records that a Raft snapshot covers, but that neither the local segments nor another replica have
-/// provided. The segment writer cannot write any later record without them.
+/// A range of audit records that a Raft snapshot covers, but that this node neither has nor could fetch
+/// from another replica. The segment writer cannot write any later record without them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MissingRecords {
     /// The Raft group that owns the log.

@@ -17,7 +17,7 @@ const PERIOD_NS: u64 = IDLE_NS / 3;
 /// Size of a filter. It is allocated by the first eviction for its period.
 const FILTER_BYTES: usize = 8 * 1024 * 1024;
 
-/// The filters, by the log time at which their period ends.
+/// One filter for each period, keyed by the log time at which the period ends.
 #[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(crate) struct Tombstones(BTreeMap<u64, PeriodFilter>);
 

@@ -73,8 +73,8 @@ impl Watchdog {
         self.was_stalled || self.current_write_duration(now) >= STALLED_AFTER
     }
 
-    /// Returns `true` from the moment that consecutive slow batches have taken [`STALLED_AFTER`] in
-    /// total, until the last batch was fast and none has been slow for [`STABLE_AFTER`].
+    /// Returns `true` once consecutive slow batches have taken [`STALLED_AFTER`] in total. The disk then
+    /// counts as slow until a batch is fast and [`STABLE_AFTER`] has passed without a slow batch.
     pub(super) fn is_slow(&self, now: Duration) -> bool {
         let pending = Some(self.current_write_duration(now)).filter(|pending| *pending >= SLOW_BATCH);
         now < self.slow_until || self.slow_for + pending.unwrap_or_default() >= STALLED_AFTER

@@ -351,8 +351,8 @@ fn plan_installation(
     Ok((planned, hooks))
 }
 
-/// Returns `true` if installing `hooks` leaves every existing hook, and everything that it depends
-/// on, as it is.
+/// Returns `true` if installing `hooks` changes neither an existing hook nor anything that such a hook
+/// depends on.
 ///
 /// The caller's environment selects `layout`, so `saved` may not be the profile of the existing
 /// hooks. The settings files, the binary and the node are therefore checked as well.

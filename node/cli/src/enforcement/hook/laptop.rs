@@ -231,7 +231,8 @@ fn create_node(layout: &Layout) -> anyhow::Result<()> {
     let config = adapt_config(&read_text(&path)?, &token, Ports::find_free(layout)?)?;
     replace_durably(&path, config.as_bytes(), 0o600)?;
 
-    // The directory is never copied, and an interrupted installation may be completed days later.
+    // Remove the expiry from the permission to create the cluster. This directory is never copied, and an
+    // interrupted installation may be completed days later.
     let path = temporary.join("node-1/data/initial-members.json");
     let permission = read_text(&path)?.lines().filter(|line| !line.contains("expires_at")).join("\n");
     replace_durably(&path, permission.as_bytes(), 0o600)?;
