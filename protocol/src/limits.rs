@@ -400,6 +400,9 @@ pub const KEY_TREE_DEPTH: u8 = 48;
 /// then use about 340 MB, which leaves room in a snapshot for other state and for erasures that were
 /// already accepted.
 pub const ERASED_PER_GROUP_MAX: usize = 100_000;
+/// Number of erased people and agents at which tenant deletions stop destroying keys in a partition.
+/// The rest of [`ERASED_PER_GROUP_MAX`] is reserved for erasing individual people and agents.
+pub const ERASED_PER_GROUP_FOR_DELETION_MAX: usize = ERASED_PER_GROUP_MAX / 2;
 /// Maximum number of erasures that have not been confirmed as complete (about 150 B each on every
 /// node).
 pub const ERASURES_OPEN_MAX: usize = 65_536;

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use imbl::OrdMap;
 
 use nethical_protocol::ids::{ControlRevision, KeyedId};
-use nethical_protocol::limits::{ERASED_PER_GROUP_MAX, KEY_TREE_DEPTH, RETIRED_KEKS_MAX};
+use nethical_protocol::limits::{KEY_TREE_DEPTH, RETIRED_KEKS_MAX};
 
 mod key_tree;
 
@@ -223,13 +223,11 @@ impl SubjectKeys {
         candidates.next()
     }
 
-    /// Returns `true` if the partition has [`ERASED_PER_GROUP_MAX`] erased subjects, including those
-    /// whose erasure is in progress. The ledger applies every committed erasure, so the caller must
-    /// check this before it commits another one.
-    pub fn is_full(&self) -> bool {
+    /// Returns the number of erased subjects, including those whose erasure is in progress. The ledger
+    /// applies every committed erasure, so the caller must check this number before it commits another one.
+    pub fn erased_count(&self) -> usize {
         // Subjects sort before tree nodes, and only an erased subject has an entry.
-        let mut erased = self.entries.keys().take_while(|id| matches!(id, KeyId::Subject(_)));
-        erased.nth(ERASED_PER_GROUP_MAX - 1).is_some()
+        self.entries.keys().take_while(|id| matches!(id, KeyId::Subject(_))).count()
     }
 
     /// Returns the id of the current key-encryption key.

@@ -59,16 +59,13 @@ fn forty() -> SubjectKeys {
 }
 
 #[test]
-fn a_partition_is_full_at_the_maximum_number_of_erased_subjects() {
+fn only_erased_subjects_count_towards_the_capacity() {
     let mut subjects = forty();
-    assert!(erase(&mut subjects, 7, 1) && puncture(&mut subjects), "tree nodes do not count");
-    for number in 2..ERASED_PER_GROUP_MAX as u64 {
-        let subject = SubjectId { tenant: KeyedId::NONE, subject: KeyedId(u128::from(number).to_le_bytes()) };
-        subjects.record_derived_key_use(&subject);
-        assert!(subjects.erase(subject, ControlRevision(1)));
-    }
-    assert!(!subjects.is_full());
-    assert!(erase(&mut subjects, 8, 2) && subjects.is_full());
+    assert_eq!(subjects.erased_count(), 0);
+    assert!(erase(&mut subjects, 7, 1) && puncture(&mut subjects));
+    assert_eq!(subjects.erased_count(), 1, "tree nodes do not count");
+    assert!(erase(&mut subjects, 8, 2));
+    assert_eq!(subjects.erased_count(), 2, "an erasure in progress counts");
 }
 
 #[test]

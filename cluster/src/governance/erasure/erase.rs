@@ -33,7 +33,7 @@ use nethical_ledger::subject::{PunctureV1, RewrapV1, RotationV1, WrappedKeyV1};
 use nethical_protocol::api::{ErasureView, PendingErasureStep};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
-use nethical_protocol::limits::ERASED_PER_GROUP_MAX;
+use nethical_protocol::limits::{ERASED_PER_GROUP_FOR_DELETION_MAX, ERASED_PER_GROUP_MAX};
 use nethical_protocol::topology::removal::RemovedPartition;
 use nethical_protocol::{probe, sometimes};
 
@@ -475,7 +475,7 @@ impl ErasuresRequestV1 {
             let machine = replica.machine.lock();
             let state = machine.ledger.erasure_state();
             let retired = machine.ledger.subjects().retired_kek_ids().to_vec();
-            let is_full = machine.ledger.subjects().is_full();
+            let erased_count = machine.ledger.subjects().erased_count() as u64;
             drop(machine);
             let unreadable = replica
                 .unreadable_segments
@@ -489,7 +489,7 @@ impl ErasuresRequestV1 {
                 awaiting: replica.nodes_with_retired_keks.lock().iter().map(|node| node.0).collect(),
                 in_backup: !retired.is_empty()
                     && !erasure.replicas.backup.has_deleted_keks(replica.group.id(), &retired),
-                is_full,
+                erased_count,
                 unreadable,
             }
         };
@@ -507,9 +507,10 @@ pub struct PartitionReports {
 }
 
 impl PartitionReports {
-    /// Returns the partitions that have the maximum number of erased people and agents.
-    fn full_partitions(&self) -> impl Iterator<Item = u32> {
-        self.open.values().flatten().filter(|report| report.is_full).map(|report| report.group)
+    /// Returns the partitions that have erased at least `erased_max` people and agents.
+    fn full_partitions(&self, erased_max: usize) -> impl Iterator<Item = u32> {
+        let reports = self.open.values().flatten();
+        reports.filter(move |report| report.erased_count >= erased_max as u64).map(|report| report.group)
     }
 
     /// Checks that the partitions have room for another erasure. Each erasure permanently enlarges
@@ -521,12 +522,44 @@ impl PartitionReports {
     /// # Errors
     /// Returns `invalid-change` if a partition is full.
     pub(crate) fn check_capacity(&self) -> Result<(), Problem> {
-        let Some(group) = self.full_partitions().next() else { return Ok(()) };
+        let Some(group) = self.full_partitions(ERASED_PER_GROUP_MAX).next() else { return Ok(()) };
         let detail = format!(
             "cannot erase more records: partition {group} has reached the maximum of {ERASED_PER_GROUP_MAX} erased \
              people and agents; the remaining records become unreadable only if their retention period ends"
         );
         Err(Problem::new(Code::InvalidChange, detail))
+    }
+
+    /// Checks that a tenant's deletion may erase more agents without using the capacity that is
+    /// reserved for individual erasures.
+    ///
+    /// `latest` is the control group's revision. Each revision that a partition has not applied yet is
+    /// assumed to erase `agents_per_revision_max` agents.
+    ///
+    /// # Errors
+    /// Returns `not-ready` if a partition may have reached the limit, or did not respond.
+    pub(crate) fn check_deletion_capacity(
+        &self,
+        latest: ControlRevision,
+        agents_per_revision_max: usize,
+    ) -> Result<(), Problem> {
+        for (group, report) in &self.open {
+            let Some(report) = report else {
+                let detail = format!("partition {group} did not report how many people and agents it has erased");
+                return Err(Problem::new(Code::NotReady, detail));
+            };
+            let erased = report.erased_count;
+            let unapplied_revisions = latest.0.saturating_sub(report.state.control_rev.0);
+            let queued = unapplied_revisions.saturating_mul(agents_per_revision_max as u64);
+            if erased.saturating_add(queued) >= ERASED_PER_GROUP_FOR_DELETION_MAX as u64 {
+                let detail = format!(
+                    "partition {group} has erased {erased} people and agents, and up to {queued} more are queued; \
+                     tenant deletions stop at {ERASED_PER_GROUP_FOR_DELETION_MAX}"
+                );
+                return Err(Problem::new(Code::NotReady, detail));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -587,9 +620,10 @@ fn tenant_deletion_view(deletion: &DeletedTenant, reports: &PartitionReports) ->
             awaiting.extend(
                 reports.open.values().flatten().filter_map(|report| unreadable_segment_step(*revision, report)),
             );
-            for group in reports.full_partitions() {
-                let step =
-                    format!("capacity (the maximum of {ERASED_PER_GROUP_MAX} erased people and agents is reached)");
+            for group in reports.full_partitions(ERASED_PER_GROUP_FOR_DELETION_MAX) {
+                let step = format!(
+                    "capacity (tenant deletions stop at {ERASED_PER_GROUP_FOR_DELETION_MAX} erased people and agents)"
+                );
                 awaiting.push(PendingErasureStep { group, step, nodes: Vec::new() });
             }
             awaiting.extend(reports.removed.iter().filter_map(remaining_copy_step));
@@ -708,23 +742,40 @@ mod tests {
         assert_eq!(state(&[], false), "erased");
     }
 
-    #[test]
-    fn only_a_partition_that_reports_being_full_refuses_erasures() {
-        let check = |is_full| {
-            let revision = ControlRevision(7);
-            let state = ErasureState { control_rev: revision, erased_rev: revision, completed_rev: revision };
-            let report = GroupErasureV1 {
-                group: 3,
-                state,
-                awaiting: Vec::new(),
-                in_backup: false,
-                is_full,
-                unreadable: Vec::new(),
-            };
-            PartitionReports { open: [(2, None), (3, Some(report))].into(), removed: Vec::new() }.check_capacity()
+    /// Returns the reports of a home whose only partition, number 3, has applied revision 7.
+    fn reports_with(erased_count: usize) -> PartitionReports {
+        let revision = ControlRevision(7);
+        let report = GroupErasureV1 {
+            group: 3,
+            state: ErasureState { control_rev: revision, erased_rev: revision, completed_rev: revision },
+            awaiting: Vec::new(),
+            in_backup: false,
+            erased_count: erased_count as u64,
+            unreadable: Vec::new(),
         };
-        assert!(check(false).is_ok());
-        assert!(check(true).is_err_and(|problem| problem.detail.contains("partition 3")));
+        PartitionReports { open: [(3, Some(report))].into(), removed: Vec::new() }
+    }
+
+    #[test]
+    fn only_a_full_partition_refuses_individual_erasures() {
+        assert!(reports_with(ERASED_PER_GROUP_MAX - 1).check_capacity().is_ok());
+        let result = reports_with(ERASED_PER_GROUP_MAX).check_capacity();
+        assert!(result.is_err_and(|problem| problem.detail.contains("partition 3")));
+    }
+
+    #[test]
+    fn a_tenant_deletion_leaves_capacity_for_individual_erasures() {
+        let full = reports_with(ERASED_PER_GROUP_FOR_DELETION_MAX);
+        assert!(full.check_deletion_capacity(ControlRevision(7), 10).is_err());
+        assert!(full.check_capacity().is_ok());
+
+        let almost_full = reports_with(ERASED_PER_GROUP_FOR_DELETION_MAX - 20);
+        assert!(almost_full.check_deletion_capacity(ControlRevision(8), 10).is_ok());
+        assert!(almost_full.check_deletion_capacity(ControlRevision(9), 10).is_err(), "queued batches count");
+
+        let unreachable = PartitionReports { open: [(3, None)].into(), removed: Vec::new() };
+        assert!(unreachable.check_deletion_capacity(ControlRevision(7), 10).is_err());
+        assert!(unreachable.check_capacity().is_ok());
     }
 
     #[test]
@@ -736,7 +787,7 @@ mod tests {
         let state = ErasureState { control_rev: revision, erased_rev: revision, completed_rev: revision };
         let unreadable = vec![(5, "another deletion".to_owned()), (7, "audit records 0 to 255".to_owned())];
         let report =
-            GroupErasureV1 { group: 2, state, awaiting: Vec::new(), in_backup: false, is_full: false, unreadable };
+            GroupErasureV1 { group: 2, state, awaiting: Vec::new(), in_backup: false, erased_count: 0, unreadable };
 
         let deletion = DeletedTenant { revision, event, last_batch_revision: None, lost_records: Vec::new() };
         let view = tenant_deletion_view(

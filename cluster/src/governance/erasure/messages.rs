@@ -130,8 +130,8 @@ pub struct GroupErasureV1 {
     pub awaiting: Vec<u64>,
     /// Whether the backup may still contain a key-encryption key that must be destroyed.
     pub in_backup: bool,
-    /// Whether the partition has the maximum number of erased people and agents.
-    pub is_full: bool,
+    /// Number of people and agents that the partition has erased, as of `state.control_rev`.
+    pub erased_count: u64,
     /// The read errors of the offloaded segments that stall a tenant's deletion, each with the
     /// revision of the deletion.
     pub unreadable: Vec<(u64, String)>,

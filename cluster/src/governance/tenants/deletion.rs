@@ -186,8 +186,8 @@ async fn complete_deletion(
     let partitions = tenants.control_cache.view().partitions_with_records(&topology, &deleted.event.tenant);
     let removed = tenants.control_cache.view().removed_partitions_with_records(&topology, &deleted.event.tenant);
     let lost = topology.lost_records(&partitions, 0);
-    // Continue after an error, so that one unavailable partition does not delay key destruction in
-    // the others.
+    // Continue after an error, so that one unreadable audit log does not delay key destruction in the
+    // other partitions.
     let mut result = Ok(());
     for group in partitions {
         let cursor = cursors.entry((deleted.revision, group)).or_default();
@@ -206,7 +206,7 @@ async fn complete_deletion(
 }
 
 /// Requests the destruction of the keys of the agents in the page that starts at leaf `from`. Fails
-/// if a partition has no room for more erasures.
+/// unless every partition is known to have room, because each of them applies every batch.
 async fn erase_page(
     tenants: &Arc<Tenants>,
     deleted: &DeletedTenant,
@@ -217,7 +217,10 @@ async fn erase_page(
     let page: AgentsPageV1 = call_leader(&tenants.replicas, group, &request, TIMEOUT).await?;
     if !page.agents.is_empty() {
         let reports_of = erase::query_reports(&tenants.erasure).await;
-        reports_of(&deleted.event.tenant).check_capacity()?;
+        let control = local_control_leader(&tenants.replicas)
+            .ok_or_else(|| Problem::new(Code::NotLeader, "this node no longer leads the control group"))?;
+        let latest = control.machine.lock().state.revision();
+        reports_of(&deleted.event.tenant).check_deletion_capacity(latest, AGENTS_MAX)?;
     }
     for batch in page.agents.chunks(AGENTS_MAX) {
         submit_change(&tenants.control, ControlCommandV1::EraseTenant(erasure_batch(deleted, batch))).await?;
