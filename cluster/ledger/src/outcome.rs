@@ -96,7 +96,8 @@ pub enum OutcomeV1 {
     Settled(SettledV1),
     /// Identical requests that the leader denied from its cache were recorded. Adds an audit leaf.
     RepeatsRecorded,
-    /// The reservation does not exist, or ended too long ago. No audit leaf is added.
+    /// The reservation does not exist, ended too long ago, or expired before its slot moved. No audit
+    /// leaf is added.
     NoReservation,
     /// An approval was granted, denied or closed. Adds an audit leaf.
     Reviewed(ApprovalResolvedV1),

@@ -336,8 +336,13 @@ fn settle_conflict(leaf: &LeafV1, outcome: u8) -> Problem {
     }
 }
 
+/// Returns the error for a reservation that has ended, if the partition no longer knows how it ended.
 fn too_old_error(id: DecisionId) -> Problem {
-    let detail = format!("the reservation of decision {id} ended too long ago; its outcome is no longer stored");
+    let detail = format!(
+        "the reservation of decision {id} can no longer be settled: either it ended too long ago, or it expired and \
+         its agent has moved to another partition; look up its charge in the audit trail, and correct it with \
+         `nethical limit adjust`"
+    );
     Problem::new(Code::RequestTooOld, detail)
 }
 
@@ -368,6 +373,13 @@ mod tests {
 
     fn used(unit: &str, amount: u64) -> ActionOutcome {
         ActionOutcome::Used(vec![(unit.to_owned(), amount)])
+    }
+
+    #[test]
+    fn the_error_for_an_unknown_outcome_names_a_move_and_the_remedy() {
+        let log = LogId { group: GroupId(2), era: 1 };
+        let detail = too_old_error(DecisionId { log, leaf_index: 42 }).detail;
+        assert!(detail.contains("moved") && detail.contains("`nethical limit adjust`"), "{detail}");
     }
 
     #[test]
