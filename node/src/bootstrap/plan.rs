@@ -27,8 +27,8 @@ use crate::host::{self, PORTS};
 /// peer ports.
 const INITIAL_MEMBERS_MAX: u64 = (PORTS[2] - PORTS[1]) as u64;
 /// Time for which new node directories can create their cluster. kubeadm's bootstrap tokens last as long.
-/// The output of `nethical init` and the documentation also state this time.
-const PERMISSION_LIFETIME_NS: u64 = 24 * 60 * 60 * 1_000_000_000;
+pub const PERMISSION_LIFETIME_HOURS: u64 = 24;
+const PERMISSION_LIFETIME_NS: u64 = PERMISSION_LIFETIME_HOURS * 60 * 60 * 1_000_000_000;
 /// The value of `--admin-token` that requests a randomly generated token.
 const GENERATE_TOKEN: &str = "generated";
 /// Name of the file in the cluster directory that contains the admin token.

@@ -19,7 +19,7 @@ use nethical_protocol::status::HomeStatus;
 use nethical_protocol::topology::Topology;
 
 use super::node::{NodeArgs, OverrideArgs};
-use crate::bootstrap::plan::{ADMIN_TOKEN_FILE, Plan};
+use crate::bootstrap::plan::{ADMIN_TOKEN_FILE, PERMISSION_LIFETIME_HOURS, Plan};
 use crate::bootstrap::restore::{self, RestoreArgs, RestoredCluster};
 use crate::bootstrap::{first_start, settings};
 use crate::config::provisioned::Provisioning;
@@ -32,9 +32,10 @@ const REMOVED_PRINTED_MAX: usize = 20;
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("source").args(["name", "restore"]).multiple(true)))]
 #[command(
-    after_help = "With DIR, creates a certificate authority, the cluster keys and one directory per node: DIR/node-1, \
-    DIR/node-2 and so on. Copy each node directory to its host and start the node there. Keep DIR, because \
-    its keys are needed to restore a backup.\n\n\
+    after_help = format!("With DIR, creates a certificate authority, the cluster keys and one directory per node: \
+    DIR/node-1, DIR/node-2 and so on. Copy each node directory to its host and start the node there. The nodes' \
+    permission to create the cluster expires after {PERMISSION_LIFETIME_HOURS} hours, except with --restore. Keep \
+    DIR, because its keys are needed to restore a backup.\n\n\
     Without DIR, creates a cluster on the node that the environment variables describe, before or after that node \
     has started. Run it once, on one node, and let the others join with a token. It exits with 3 and changes nothing \
     if the node or one of its seeds already belongs to a cluster, if the node is not one of its seeds, or if it has a \
@@ -54,7 +55,7 @@ const REMOVED_PRINTED_MAX: usize = 20;
     nethical init zoo --name zoo --region eu-west-1 --zone a,b,c --survive zone --host 10.0.0.1,10.0.0.2,10.0.0.3\n  \
     nethical init zoo --name zoo --residency EU_GDPR --region eu-west-1,eu-west-3,eu-central-1 --host 10.0.0.1,10.0.0.2,10.0.0.3\n  \
     nethical init zoo2 --restore s3://backups/zoo --take-over --cluster zoo --region eu-west-1 --host 10.0.1.1,10.0.1.2,10.0.1.3\n  \
-    nethical init drill --restore s3://backups/zoo --backup s3://drills/zoo --cluster zoo --region eu-west-1 --host 10.0.2.1"
+    nethical init drill --restore s3://backups/zoo --backup s3://drills/zoo --cluster zoo --region eu-west-1 --host 10.0.2.1")
 )]
 pub struct InitArgs {
     /// New or empty directory in which to create the cluster's keys, certificates and node
@@ -345,7 +346,8 @@ fn print_report(report: &Report) -> anyhow::Result<()> {
         Some(path) => format!("$(cat {})", path.display()),
         None => "ADMIN_TOKEN_OF_THE_FORMER_CLUSTER".to_owned(),
     };
-    let deadline = if report.restore.is_none() { " within 24 hours" } else { "" };
+    let deadline =
+        if report.restore.is_none() { format!(" within {PERMISSION_LIFETIME_HOURS} hours") } else { String::new() };
     output::print_line(&format!(
         "\nCopy each node directory to its host, and start the node there{deadline}:\n  \
          nethical node --config DIRECTORY/config.toml\n\
@@ -363,6 +365,13 @@ fn print_report(report: &Report) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_help_says_that_the_permission_to_create_the_cluster_expires() {
+        let root = crate::cli::definition();
+        let help = root.find_subcommand("init").and_then(|init| init.get_after_help()).expect("help").to_string();
+        assert!(help.contains("permission to create the cluster expires"), "{help}");
+    }
 
     #[test]
     fn the_options_for_a_directory_and_for_one_node_cannot_be_mixed() {
