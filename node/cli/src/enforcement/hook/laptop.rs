@@ -231,12 +231,19 @@ fn create_node(layout: &Layout) -> anyhow::Result<()> {
     let config = adapt_config(&read_text(&path)?, &token, Ports::find_free(layout)?)?;
     replace_durably(&path, config.as_bytes(), 0o600)?;
 
-    // Remove the expiry from the permission to create the cluster. This directory is never copied, and an
-    // interrupted installation may be completed days later.
-    let path = temporary.join("node-1/data/initial-members.json");
-    let permission = read_text(&path)?.lines().filter(|line| !line.contains("expires_at")).join("\n");
-    replace_durably(&path, permission.as_bytes(), 0o600)?;
+    // This directory is never copied, and an interrupted installation may be completed days later.
+    remove_expiry(&temporary.join("node-1/data/initial-members.json"))?;
     std::fs::rename(&temporary, directory).with_context(|| format!("creating {}", directory.display()))
+}
+
+/// Removes the expiry from the permission to create the cluster. Fails if the file has none, so that a
+/// change of its format cannot go unnoticed.
+fn remove_expiry(path: &Path) -> anyhow::Result<()> {
+    let mut permission: serde_json::Map<String, serde_json::Value> =
+        serde_json::from_str(&read_text(path)?).with_context(|| format!("reading {}", path.display()))?;
+    ensure!(permission.remove("expires_at").is_some(), "{} has no field `expires_at`", path.display());
+    replace_durably(path, &serde_json::to_vec_pretty(&permission)?, 0o600)?;
+    Ok(())
 }
 
 /// Rewrites a configuration to use `ports`. It also sets `listener.developer_token`
