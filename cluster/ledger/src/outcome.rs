@@ -357,7 +357,8 @@ pub struct SettledV1 {
     pub named_user: KeyedId,
     /// MAC of the settlement's content.
     pub content: [u8; 8],
-    /// One `(unit, reserved, used)` tuple for each unit of measure, sorted by unit.
+    /// One `(unit, reserved, used)` tuple for each unit of measure, sorted by unit. In a late
+    /// settlement, `reserved` is the amount that was charged on expiry.
     pub costs: Vec<(KeyedId, u64, u64)>,
     /// How the used amounts were determined.
     pub basis: CostBasisV1,

@@ -417,6 +417,9 @@ impl Quota {
     /// Replaces the units that a reservation set aside in one limit with the units actually used.
     /// Returns the state of the limit, or `None` if the limit no longer exists.
     ///
+    /// `charged` is the part of the reservation that is still charged: all of it, unless an expiry
+    /// has refunded some. Only usage beyond the whole reservation is an overrun.
+    ///
     /// Unused units are refunded, with two exceptions:
     ///
     /// - The limit's cap, rate or window has changed since the reservation was made. Some of the
@@ -427,6 +430,7 @@ impl Quota {
     pub fn settle_reserved_units(
         &mut self,
         reserved: &ReservedUnits,
+        charged: u64,
         used: u64,
         reserved_at_ns: u64,
         now_ns: u64,
@@ -434,8 +438,10 @@ impl Quota {
         let limit = self.limits.get_version(reserved.key.limit, reserved.key.created_rev)?.clone();
         let meter = limit.meter(now_ns);
         let used = if meter.counts_reservations() { 0 } else { used };
-        let excess = used.saturating_sub(reserved.amount);
-        let unused = reserved.amount.saturating_sub(used);
+        let due = if limit.definition.overrun == Overrun::Debt { used } else { used.min(reserved.amount) };
+        // An expiry has refunded nothing to the lease of a refilling limit.
+        let charged = if limit.is_leased && meter.is_refilling() { reserved.amount } else { charged };
+        let unused = charged.saturating_sub(due);
 
         // Refund the unused units to the lease or the counter.
         let is_refundable = limit.changed_rev == reserved.changed_rev || !meter.is_refilling();
@@ -449,22 +455,22 @@ impl Quota {
             self.buckets.insert(reserved.key, bucket);
         }
 
-        // Charge the excess, if the limit turns it into debt.
-        let charged_excess = if limit.definition.overrun == Overrun::Debt { excess } else { 0 };
+        // Charge the units that are due but not charged yet.
+        let additional = due.saturating_sub(charged);
         let mut limit_check =
-            self.check_limit_capacity(&limit, reserved.key, Claim::for_settlement(charged_excess), now_ns);
-        if charged_excess > 0 {
+            self.check_limit_capacity(&limit, reserved.key, Claim::for_settlement(additional), now_ns);
+        if additional > 0 {
             if let Some(lease) = limit_check.lease {
                 // The units are already spent, so the lease is overdrawn even if the limit is enforced.
                 self.project_charge(&mut limit_check, now_ns);
-                self.leases.overdraw(lease, meter, charged_excess, now_ns);
+                self.leases.overdraw(lease, meter, additional, now_ns);
             } else {
                 self.charge(&mut limit_check, now_ns);
             }
             // A settlement is never reported as a violation.
             limit_check.capacity_check = CapacityCheck::Available;
         }
-        Some(SettledQuotaV1 { quota: limit_state_of(&limit_check), uncharged: excess - charged_excess })
+        Some(SettledQuotaV1 { quota: limit_state_of(&limit_check), uncharged: used - due })
     }
 
     /// Visits the next `count` counters in round-robin order, and removes any that are unused or

@@ -7,7 +7,9 @@
 //! - A release refunds the reserved units. A refund never leaves more quota than there would have
 //!   been without the reservation (see [`crate::quota::bucket::Meter::refunded`]).
 //! - An expiry charges an estimate, because the action has probably run. The reservation is then
-//!   *overdue* for an hour, during which a late settlement replaces that charge.
+//!   *overdue* for an hour, during which a late settlement replaces that charge. The reserved
+//!   amounts do not change, so a late settlement charges the same total as a timely one. Any amount
+//!   above the charge on expiry counts at the time of the settlement.
 //! - When a reservation ends, a record of how it ended is stored in the request deduplication
 //!   table. Repeating the same settlement yields a duplicate, and a different settlement yields a
 //!   conflict. Both outcomes refer to the audit leaf that recorded the end, even if the reservation
@@ -121,13 +123,6 @@ impl Ledger {
         if self.reservations.may_keep_overdue(tenant) {
             let until_ns = self.now_ns.saturating_add(RESERVATION_GRACE_S * SECOND_NS);
             reservation.reserved_units.retain(|reserved| self.quota.reserves_units(reserved, self.now_ns));
-            // A late settlement corrects the amounts that were just charged.
-            for reserved in &mut reservation.reserved_units {
-                reserved.amount = settlement.used(reserved.unit, reserved.amount);
-            }
-            for cost in &mut reservation.costs {
-                cost.amount = settlement.used(cost.unit, cost.amount);
-            }
             self.set_timer(until_ns, Timer::Reservation(key));
             self.reservations.insert(key, Reservation { until_ns, is_overdue: true, ..reservation });
         } else {
@@ -150,7 +145,7 @@ impl Ledger {
         }
     }
 
-    /// Replaces the reserved units in every limit with the usage in `settle`, and returns the
+    /// Replaces the reservation's charge in every limit with the usage in `settle`, and returns the
     /// result for the audit record. The caller has already removed the reservation from the table.
     fn close_reservation(
         &mut self,
@@ -163,6 +158,7 @@ impl Ledger {
         let settle_units = |reserved: &ReservedUnits| {
             self.quota.settle_reserved_units(
                 reserved,
+                reservation.charged(reserved.unit, reserved.amount),
                 settle.used(reserved.unit, reserved.amount),
                 reservation.at_ns,
                 now_ns,
@@ -170,11 +166,11 @@ impl Ledger {
         };
         let quota = reservation.reserved_units.iter().filter_map(settle_units).collect();
 
-        // Each cost is `(unit, reserved, used)`, and the list is sorted by unit.
+        // Each cost is `(unit, charged so far, used)`, and the list is sorted by unit.
         let mut costs: Vec<(KeyedId, u64, u64)> = reservation
             .costs
             .iter()
-            .map(|cost| (cost.unit, cost.amount, settle.used(cost.unit, cost.amount)))
+            .map(|cost| (cost.unit, reservation.charged(cost.unit, cost.amount), settle.used(cost.unit, cost.amount)))
             .collect();
         if let Some((unit, amount)) = settle.unreserved_cost {
             costs.insert(costs.partition_point(|(other, ..)| *other < unit), (unit, 0, amount));

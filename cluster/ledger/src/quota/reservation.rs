@@ -72,6 +72,18 @@ pub struct Reservation {
     pub is_overdue: bool,
 }
 
+impl Reservation {
+    /// Returns the amount of `unit` that is charged so far, given that `reserved` was reserved. A
+    /// settlement replaces this amount.
+    pub(crate) fn charged(&self, unit: KeyedId, reserved: u64) -> u64 {
+        if !self.is_overdue {
+            return reserved;
+        }
+        let listed = self.billing.expiry_charges.iter().find(|(charged_unit, _)| *charged_unit == unit);
+        listed.map_or(reserved, |(_, amount)| *amount)
+    }
+}
+
 impl TenantOwned<Reservation> for ReservationKey {
     fn tenant(&self, reservation: &Reservation) -> KeyedId {
         reservation.agent.tenant

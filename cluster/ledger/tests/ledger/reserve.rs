@@ -1,7 +1,8 @@
 //! Tests of reservations, which set aside quota for an action until its actual cost is known. The
 //! ledger is compared with a model that stores the complete history. In the model, an open
 //! reservation is charged its reserved amount. A reservation that has ended is charged its final
-//! amount, as if that had been spent at the time of the decision.
+//! amount, as if that had been spent at the time of the decision. If a late settlement raises the
+//! charge of an expired reservation, the difference is spent at the time of the settlement.
 
 use proptest::prelude::*;
 
@@ -17,6 +18,7 @@ struct ModelReservation {
     /// The index of the reservation's charge in the history.
     at: usize,
     leaf_index: u64,
+    amount: u64,
     until_ns: u64,
     /// The actual cost that was reported for the reservation, if any. `Some(None)` means that the
     /// reservation was cancelled.
@@ -26,6 +28,8 @@ struct ModelReservation {
 
 struct Model {
     kind: LimitKind,
+    /// The most that an expiry charges, like the input of a model call.
+    expiry_charge_max: Option<u64>,
     history: History,
     reservations: Vec<ModelReservation>,
 }
@@ -34,6 +38,7 @@ impl Model {
     fn expire(&mut self, now_ns: u64) {
         for held in self.reservations.iter_mut().filter(|held| !held.is_over && held.until_ns <= now_ns) {
             held.is_over = true;
+            self.history[held.at].1 = held.amount.min(self.expiry_charge_max.unwrap_or(u64::MAX));
         }
     }
 
@@ -95,6 +100,8 @@ fn decide(bench: &mut Bench, model: &mut Model, amount: u64, ttl_s: Option<u32>)
     let is_reserved = ttl_s.is_some();
     decide.costs = vec![CostV1 { unit: id("tokens"), amount, is_reserved }];
     decide.reserve_ttl_s = ttl_s.unwrap_or(0);
+    decide.billing.expiry_charges =
+        model.expiry_charge_max.map(|max| (id("tokens"), amount.min(max))).into_iter().collect();
     // Advance the ledger's clock first, so that the next audit record belongs to this command and
     // not to an expiring reservation.
     bench.apply(HeaderV1::Tick);
@@ -108,7 +115,14 @@ fn decide(bench: &mut Bench, model: &mut Model, amount: u64, ttl_s: Option<u32>)
         let at = model.history.len();
         model.history.push((bench.now_ns, amount));
         if is_reserved {
-            model.reservations.push(ModelReservation { at, leaf_index, until_ns, settled: None, is_over: false });
+            model.reservations.push(ModelReservation {
+                at,
+                leaf_index,
+                amount,
+                until_ns,
+                settled: None,
+                is_over: false,
+            });
         }
     }
 }
@@ -139,8 +153,13 @@ fn settle(bench: &mut Bench, model: &mut Model, which: usize, used: Option<u64>)
             assert!(matches!(outcome, OutcomeV1::Settled(_)), "{outcome:?}");
             held.settled = Some(used);
             held.is_over = true;
-            let charged = &mut model.history[held.at].1;
-            *charged = used.unwrap_or(0).min(*charged);
+            let due = used.unwrap_or(0).min(held.amount);
+            let charged = model.history[held.at].1;
+            if due > charged {
+                model.history.push((bench.now_ns, due - charged));
+            } else {
+                model.history[held.at].1 = due;
+            }
         }
     }
 }
@@ -151,6 +170,7 @@ proptest! {
     #[test]
     fn a_reservation_ends_once_and_its_limit_never_undercounts(
         kind in any_kind(),
+        expiry_charge_max in prop::option::of(0..4u64),
         steps in prop::collection::vec(any_step(), 1..80),
     ) {
         let mut bench = Bench::ready();
@@ -158,7 +178,7 @@ proptest! {
         update.key = vec![KeyPart::Agent];
         update.overrun = Overrun::Cap;
         bench.apply_update(ControlUpdate::Limit(update));
-        let mut model = Model { kind, history: vec![], reservations: vec![] };
+        let mut model = Model { kind, expiry_charge_max, history: vec![], reservations: vec![] };
         for (wait_ns, what, amount, which) in steps {
             bench.now_ns += wait_ns;
             model.expire(bench.now_ns);
@@ -170,7 +190,8 @@ proptest! {
             }
             model.check(&bench);
         }
-        if !matches!(kind, LimitKind::Concurrency { .. }) {
+        // Other actions can spend the units that an expiry refunds before a late settlement claims them.
+        if expiry_charge_max.is_none() && !matches!(kind, LimitKind::Concurrency { .. }) {
             check_never_over(&kind, &model.history);
         }
     }
