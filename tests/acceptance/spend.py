@@ -27,8 +27,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "sdk/python"))
 from nethical import Denied, Nethical, NethicalError
 
 AGENTS, ROUNDS_MAX, PROMPT_BYTES, OUTPUT_MAX = 40, 6, 8000, 2000
-#: A "late" call takes longer than the lifetime of its reservation. An expired reservation no longer holds the
-#: worst case, so these calls are made first, while the budget has room.
+#: A "late" call takes longer than the lifetime of its reservation. These calls are made first, while the budget
+#: has room for all of them.
 SHORT_TTL_S, LATE_S = 1, 4
 #: The kinds of call that each agent cycles through. A "broken" stream is cut off after reporting its usage.
 WAYS = ("plain", "streamed", "cached", "failed", "broken")

@@ -494,14 +494,24 @@ pub struct BillingV1 {
     pub price: Option<Box<Price>>,
     /// The model's entry in the built-in prices.
     pub listing: Option<Box<Listing>>,
-    /// The amounts to charge on expiry, by unit. They never exceed the reserved amounts. If a unit
-    /// is not listed, its full reserved amount is charged.
-    pub expiry_charges: Vec<(KeyedId, u64)>,
-    /// The origin of the money in `expiry_charges`.
+    /// The cost of only the estimated input of a model call, by unit. These amounts never exceed
+    /// the reserved amounts.
+    pub input_charges: Vec<(KeyedId, u64)>,
+    /// Whether an expiry charges the reserved amounts instead of `input_charges`.
+    pub is_charged_in_full: bool,
+    /// The origin of the price of a model call.
     pub source: Option<CostSource>,
     /// Keyed id of the caller that may settle the reservation, or `KeyedId::NONE` if only the admin
     /// token may.
     pub owner: KeyedId,
+}
+
+impl BillingV1 {
+    /// Returns the amounts to charge on expiry, by unit. If a unit is not listed, its full reserved
+    /// amount is charged.
+    pub(crate) fn expiry_charges(&self) -> &[(KeyedId, u64)] {
+        if self.is_charged_in_full { &[] } else { self.input_charges.as_slice() }
+    }
 }
 
 /// How the amounts of a settlement were determined.

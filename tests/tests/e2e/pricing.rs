@@ -1,10 +1,12 @@
 //! End-to-end tests for the reservation and settlement of model calls.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use nethical_client::{Action, ActionKind, ActionOutcome, Client, Code, Cost, DecisionId, Protocol};
 use nethical_client::{ProviderUsage, UsageFormat, UsageReport};
-use nethical_tests::cluster::Cluster;
+use nethical_tests::cluster::{Cluster, pause};
 use nethical_tests::shared::{self, SharedCluster};
 
 fn ok(cluster: &Cluster, command_line: &str) -> Value {
@@ -110,6 +112,31 @@ fn a_hard_cap_denies_a_call_whose_worst_case_does_not_fit() {
     let cluster = &with_budget("capped", " --hard-cap");
     let denied = decide(cluster, "capped", "gpt-4.1", 10);
     assert!(denied["reasons"].to_string().contains("cost-above-cap"), "{denied}");
+}
+
+#[test]
+fn a_hard_cap_charges_the_worst_case_of_an_expired_call_until_it_is_settled() {
+    let cluster = &with_budget("outlived", " --hard-cap");
+    let call = json!({
+        "tenant": "outlived", "agent_id": "a", "kind": "model_call", "name": "gpt-4.1",
+        "args": { "input_tokens_max": 100, "output_tokens_max": 50 },
+        "cost": { "tokens.input": { "reserve": 10, "ttl_s": 1 } },
+    });
+    let id = id_of(&cluster.post(1, "/v1/decisions", call.to_string().as_bytes()).expect("an answer").1);
+    let usage = || ok(cluster, "limit usage outlived")[0].clone();
+    for _ in 0..300 {
+        if usage()["reserved"] == 0 {
+            break;
+        }
+        pause(Duration::from_millis(100));
+    }
+    assert_eq!(usage()["spent"], 1_050);
+    assert_eq!(ok(cluster, "stats --tenant outlived")["total"]["spend_estimated"]["usd_micros"], 1_050);
+
+    // A report without an input count is priced with the estimate of 10 tokens, not the maximum.
+    ok(cluster, &format!("limit settle {id} --commit tokens.output=25 --estimated"));
+    assert_eq!(usage()["spent"], 220);
+    assert_eq!(ok(cluster, "stats --tenant outlived")["total"]["spend"]["usd_micros"], 220);
 }
 
 #[tokio::test]

@@ -111,7 +111,7 @@ impl Ledger {
             decision: key.leaf_index,
             content: EXPIRED_MAC,
             is_release: false,
-            used: reservation.billing.expiry_charges.clone(),
+            used: reservation.billing.expiry_charges().to_vec(),
             unreserved_cost: None,
             basis: CostBasisV1 { source: reservation.billing.source, is_estimated: true },
         };

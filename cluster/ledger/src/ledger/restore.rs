@@ -51,13 +51,12 @@ impl Ledger {
         let approvals =
             if probe::planted("approvals-survive-restore") { 0 } else { self.approvals.expire_open_at(now_ns) };
 
-        // Without `expiry_charges`, an expiring reservation is charged in full.
         let live: Vec<_> =
             self.reservations.iter().filter(|(_, reservation)| !reservation.is_overdue).map(|(key, _)| *key).collect();
         for key in &live {
             let Some(mut reservation) = self.reservations.take(key) else { continue };
             reservation.until_ns = now_ns;
-            reservation.billing.expiry_charges.clear();
+            reservation.billing.is_charged_in_full = true;
             self.reservations.insert(*key, reservation);
         }
         self.targets = Targets::default();

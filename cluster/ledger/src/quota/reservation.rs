@@ -79,7 +79,7 @@ impl Reservation {
         if !self.is_overdue {
             return reserved;
         }
-        let listed = self.billing.expiry_charges.iter().find(|(charged_unit, _)| *charged_unit == unit);
+        let listed = self.billing.expiry_charges().iter().find(|(charged_unit, _)| *charged_unit == unit);
         listed.map_or(reserved, |(_, amount)| *amount)
     }
 }

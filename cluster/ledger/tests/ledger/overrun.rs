@@ -73,7 +73,7 @@ fn expire(bench: &mut Bench) -> u64 {
     let mut decide = bench.decision("a");
     decide.costs = vec![CostV1 { unit: id("tokens"), amount: 90, is_reserved: true }];
     decide.reserve_ttl_s = 1;
-    decide.billing.expiry_charges = vec![(id("tokens"), 15)];
+    decide.billing.input_charges = vec![(id("tokens"), 15)];
     let decision = bench.ledger.leaf_count();
     assert!(bench.decide(decide).verdict.is_allowed());
 

@@ -100,7 +100,7 @@ fn decide(bench: &mut Bench, model: &mut Model, amount: u64, ttl_s: Option<u32>)
     let is_reserved = ttl_s.is_some();
     decide.costs = vec![CostV1 { unit: id("tokens"), amount, is_reserved }];
     decide.reserve_ttl_s = ttl_s.unwrap_or(0);
-    decide.billing.expiry_charges =
+    decide.billing.input_charges =
         model.expiry_charge_max.map(|max| (id("tokens"), amount.min(max))).into_iter().collect();
     // Advance the ledger's clock first, so that the next audit record belongs to this command and
     // not to an expiring reservation.

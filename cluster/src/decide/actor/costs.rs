@@ -4,7 +4,7 @@
 //!
 //! Callers declare token counts and never need to know prices. A model call reserves the caller's
 //! estimate, and its settlement charges any excess. Only a limit with a hard cap makes the call
-//! reserve its highest possible cost.
+//! reserve its highest possible cost, and stay charged for that cost if its reservation expires.
 
 use std::borrow::Cow;
 
@@ -53,10 +53,13 @@ pub(super) fn costs_and_billing<'a>(
 
     if action.kind == ActionKind::ModelCall && !costs.is_empty() {
         let tariff = Tariff::for_model(&view.prices().table, &action.name);
-        let unsettled_charges = add_model_costs(costs.to_mut(), &tariff, &action.args_json, context);
-        billing.source = tariff.source().filter(|_| unsettled_charges.iter().any(|cost| money::is_money(&cost.unit)));
-        billing.expiry_charges =
-            unsettled_charges.iter().map(|cost| (tenant.keys.keyed_id("unit", &cost.unit), cost.amount)).collect();
+        let charges = add_model_costs(costs.to_mut(), &tariff, &action.args_json, context);
+        billing.source = tariff.source().filter(|_| charges.iter().any(|cost| money::is_money(&cost.unit)));
+        billing.input_charges =
+            charges.iter().map(|cost| (tenant.keys.keyed_id("unit", &cost.unit), cost.amount)).collect();
+        // The call may still be running when its reservation expires, so a hard cap must not give
+        // its units to other calls.
+        billing.is_charged_in_full = context.has_hard_cap;
         billing.price = tariff.price.map(Box::new);
         billing.listing = tariff.listing.map(Box::new);
     }
@@ -83,7 +86,7 @@ fn amount_of(costs: &[Cost], unit: &str) -> Option<u64> {
 }
 
 /// Adds any missing token counts, the total token count and the monetary cost to `costs`. Returns
-/// the amounts to charge if the call is never settled, which cover only its estimated input.
+/// the charges for only the estimated input of a reserved call (see [`BillingV1::input_charges`]).
 ///
 /// A cost with a `ttl_s` above 0 is reserved, and any other cost is charged at once. The added
 /// costs get the longest `ttl_s` among the token counts and `in_flight`. Nothing is added if the
@@ -176,10 +179,8 @@ fn input_charges(
         (CACHE_WRITE, input_only.cache_write),
         (TOKENS, input_only.input),
     ];
-    let unsettled_charges = counts.into_iter().chain(currency_unit.zip(tariff.estimate(input_only, now_ns)));
-    unsettled_charges
-        .filter_map(|(unit, amount)| Some(Cost::charged(unit, amount.min(amount_of(costs, unit)?))))
-        .collect()
+    let charges = counts.into_iter().chain(currency_unit.zip(tariff.estimate(input_only, now_ns)));
+    charges.filter_map(|(unit, amount)| Some(Cost::charged(unit, amount.min(amount_of(costs, unit)?)))).collect()
 }
 
 /// Returns the largest possible numbers of input and output tokens. These are the model's maxima,
@@ -210,7 +211,7 @@ mod tests {
     const NOW_NS: u64 = 1_793_491_200 * 1_000_000_000;
 
     /// Runs `add_model_costs` on costs written as `unit=amount`, where a trailing `?` marks a
-    /// reserved amount. Returns the completed costs and the charge on expiry.
+    /// reserved amount. Returns the completed costs and the charges for the input.
     fn metered(model: &str, stated: &str, args_json: &str, has_hard_cap: bool) -> [String; 2] {
         let price = Price {
             unit: "usd_micros".into(),
@@ -226,9 +227,8 @@ mod tests {
             ttl_s: u64::from(amount.ends_with('?')),
         };
         let mut costs: Vec<Cost> = stated.split(' ').filter_map(|word| word.split_once('=')).map(cost).collect();
-        let unsettled_charges =
-            add_model_costs(&mut costs, &tariff, args_json, CostContext { has_hard_cap, now_ns: NOW_NS });
-        [costs, unsettled_charges].map(|costs| {
+        let charges = add_model_costs(&mut costs, &tariff, args_json, CostContext { has_hard_cap, now_ns: NOW_NS });
+        [costs, charges].map(|costs| {
             let shown = costs
                 .iter()
                 .filter(|cost| cost.amount > 0 && ![IN_FLIGHT, CACHE_READ, CACHE_WRITE].contains(&&*cost.unit));
@@ -263,17 +263,17 @@ mod tests {
     }
 
     #[test]
-    fn a_hard_cap_reserves_the_worst_case_but_an_expiry_charges_only_the_input() {
+    fn a_hard_cap_reserves_the_worst_case_and_keeps_the_estimate_of_the_input() {
         let stated = "tokens.input=10? tokens.output=5?";
         let bounds = r#"{"input_tokens_max":100,"output_tokens_max":50}"#;
         let invalid = r#"{"input_tokens_max":-1,"output_tokens_max":"few"}"#;
-        for (model, args_json, completed, expired) in [
+        for (model, args_json, completed, input_micros) in [
             ("house", bounds, "tokens.input=100? tokens.output=50? tokens=150? usd_micros=400?", 10),
             ("house", invalid, "tokens.input=9000? tokens.output=3000? tokens=12000? usd_micros=30000?", 10),
             ("gpt-4.1", bounds, "tokens.input=100? tokens.output=50? tokens=150? usd_micros=1050?", 20),
         ] {
-            let expired = format!("tokens.input=10 tokens=10 usd_micros={expired}");
-            assert_eq!(metered(model, stated, args_json, true), [completed.to_owned(), expired], "{model}");
+            let input = format!("tokens.input=10 tokens=10 usd_micros={input_micros}");
+            assert_eq!(metered(model, stated, args_json, true), [completed.to_owned(), input], "{model}");
         }
     }
 }

@@ -299,12 +299,12 @@ impl DecidedCosts<'_> {
         let mut tokens = Tokens::from_amounts(|name| self.cost(name).map(|(amount, _)| amount));
         let is_input_exact = self.cost(INPUT).is_some_and(|(_, is_reserved)| !is_reserved);
         // Under a hard cap, the reserved input is the worst case instead of the estimate.
-        if !reservation.billing.expiry_charges.is_empty() {
+        if !reservation.billing.input_charges.is_empty() {
             let estimate_of = |name: &str| {
                 let unit = self.unit_id(name);
                 reservation
                     .billing
-                    .expiry_charges
+                    .input_charges
                     .iter()
                     .find(|(candidate, _)| *candidate == unit)
                     .map(|(_, amount)| *amount)
