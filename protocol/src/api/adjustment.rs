@@ -48,8 +48,8 @@ pub struct AdjustmentRequest {
     /// Default: today. It cannot be combined with `decision`, which takes effect at that decision's time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub date: Option<String>,
-    /// The amount to add, by money or token unit, such as `{"usd_micros": -1500000}`. A negative
-    /// amount is a credit. `tokens` defaults to the sum of `tokens.input` and `tokens.output`.
+    /// The amount to add, by unit, such as `{"usd_micros": -1500000}`. A negative amount is a
+    /// credit. `tokens` defaults to the sum of `tokens.input` and `tokens.output`.
     pub amounts: BTreeMap<String, i64>,
     /// The reason for the correction, of at most 2,048 bytes.
     pub reason: String,

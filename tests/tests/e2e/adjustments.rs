@@ -107,6 +107,28 @@ fn an_adjustment_reaches_all_partitions_and_all_totals() {
 }
 
 #[test]
+fn a_custom_unit_can_be_adjusted_if_a_limit_counts_its_amounts() {
+    let cluster = &shared::cluster();
+    ok(cluster, "tenant put atelier");
+    ok(cluster, "limit set atelier all --budget 100 --unit credits --window 3650d --key tenant");
+    ok(cluster, "limit set atelier seats --concurrency 5 --unit seats --key tenant");
+    let call = json!({
+        "tenant": "atelier", "agent_id": "ada", "kind": "tool_call", "name": "render", "cost": { "credits": 40 },
+    });
+    let (_, decision) = cluster.post(1, "/v1/decisions", call.to_string().as_bytes()).expect("an answer");
+    let id = decision["decision_id"].as_str().expect("an id");
+
+    for invalid in ["credits=-41", "credtis=1", "seats=1", "in_flight=1", "requests=1"] {
+        let command_line = format!("limit adjust atelier --decision {id} --amount {invalid} --reason typo");
+        assert_eq!(run(cluster, &command_line).0, 1, "{invalid}");
+    }
+    ok(cluster, &format!("limit adjust atelier --decision {id} --amount credits=-30 --reason outage"));
+    ok(cluster, "limit adjust atelier --agent ada --amount credits=-4 --reason outage");
+    assert_eq!(ok(cluster, "limit usage atelier --id all")[0]["spent"], 6);
+    assert_eq!(ok(cluster, "stats --tenant atelier")["total"]["spend"]["credits"], 6);
+}
+
+#[test]
 fn a_backdated_adjustment_changes_only_its_own_month() {
     let cluster = &shared::cluster();
     ok(cluster, "tenant put arrears");

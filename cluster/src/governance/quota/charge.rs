@@ -14,7 +14,7 @@ use nethical_audit::leaf::LeafEvent;
 use nethical_audit_store::body::BodyV1;
 use nethical_ledger::command::{ChargeV1, HeaderV1, LeaseDemandV1, RequestKey};
 use nethical_ledger::outcome::{ChargedLimitV1, OutcomeV1};
-use nethical_protocol::action::price::{INPUT, OUTPUT, TOKENS, UNITS};
+use nethical_protocol::action::price::{IN_FLIGHT, INPUT, OUTPUT, TOKENS, UNITS};
 use nethical_protocol::action::{Action, money};
 use nethical_protocol::api::{check_bytes, check_name};
 use nethical_protocol::charge::ChargeEffect;
@@ -48,7 +48,7 @@ message! {
     struct ChargeRequestV1 {
         /// The call that is charged, and the request id. Its arguments and costs are ignored.
         pub call: Action,
-        /// The signed amounts, by the name of a money or token unit.
+        /// The signed amounts, by the name of their unit. Only an adjustment may have custom units.
         pub amounts: Vec<(String, i64)>,
         /// Whether the cost of reported usage is an estimate.
         pub is_estimated: bool,
@@ -138,15 +138,22 @@ fn budget_attributes(call: &Action) -> Result<Action, Problem> {
     })
 }
 
+/// Returns `true` for the units of money and tokens, which every tenant has.
+fn is_money_or_tokens(unit: &str) -> bool {
+    money::is_money(unit) || (unit.starts_with(TOKENS) && UNITS.contains(&unit))
+}
+
 /// Validates the amounts, adds the total token count if it is missing, and drops zeros.
-fn normalize_amounts(stated: &[(String, i64)]) -> Result<BTreeMap<String, i64>, Problem> {
+fn normalize_amounts(stated: &[(String, i64)], is_adjustment: bool) -> Result<BTreeMap<String, i64>, Problem> {
     let malformed = |detail: String| Problem::new(Code::MalformedRequest, detail);
     let mut amounts = BTreeMap::new();
     for (unit, amount) in stated {
         check_name("unit", unit)?;
-        let counts_tokens = unit.starts_with(TOKENS) && UNITS.contains(&unit.as_str());
-        if !counts_tokens && !money::is_money(unit) {
+        if !is_adjustment && !is_money_or_tokens(unit) {
             return Err(malformed(format!("{unit:?} is not a money or token unit, such as usd_micros or {INPUT}")));
+        }
+        if ["requests", IN_FLIGHT].contains(&unit.as_str()) {
+            return Err(malformed(format!("the unit {unit} counts calls instead of spending, and cannot be adjusted")));
         }
         if amount.unsigned_abs() > AMOUNT_MAX {
             return Err(malformed(format!("the amount {amount} {unit} is implausibly large")));
@@ -168,7 +175,7 @@ impl ChargeRequestV1 {
     /// Records the charge, if this node is the leader of the agent's partition.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> ChargeResponseV1 {
         let call = &self.call;
-        let amounts = normalize_amounts(&self.amounts)?;
+        let amounts = normalize_amounts(&self.amounts, self.correction.is_some())?;
         let group = group_of_agent(&quota.replicas, &call.tenant, &call.agent)?;
         // An adjustment can be refused without a log entry, so its checks need current state.
         let (replica, leader_state) = if self.correction.is_some() {
@@ -376,7 +383,7 @@ mod tests {
 
     fn listed(stated: &[(&str, i64)]) -> Result<String, Code> {
         let stated: Vec<(String, i64)> = stated.iter().map(|(unit, amount)| ((*unit).to_owned(), *amount)).collect();
-        let amounts = normalize_amounts(&stated).map_err(|problem| problem.code)?;
+        let amounts = normalize_amounts(&stated, true).map_err(|problem| problem.code)?;
         Ok(amounts.iter().map(|(unit, amount)| format!("{unit}={amount}")).join(" "))
     }
 
@@ -388,5 +395,11 @@ mod tests {
             assert_eq!(listed(&[invalid]), Err(Code::MalformedRequest), "{invalid:?}");
         }
         assert_eq!(listed(&[(TOKENS, 1), (TOKENS, 2)]), Err(Code::MalformedRequest));
+    }
+
+    #[test]
+    fn only_an_adjustment_may_have_a_custom_unit() {
+        assert_eq!(listed(&[("credits", -4)]), Ok("credits=-4".to_owned()));
+        assert!(normalize_amounts(&[("credits".to_owned(), 4)], false).is_err());
     }
 }

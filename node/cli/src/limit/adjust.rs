@@ -51,7 +51,7 @@ pub struct AdjustArgs {
     /// Tokens to add, such as -8000.
     #[arg(long, value_name = "AMOUNT", allow_negative_numbers = true)]
     tokens: Option<String>,
-    /// Amount to add in another currency or token unit, such as eur=-3 or tokens.input=500.
+    /// Amount to add in any other unit, such as eur=-3, tokens.input=500 or credits=-40.
     #[arg(long, value_name = "UNIT=AMOUNT")]
     amount: Vec<String>,
     /// Reason for the correction, which is recorded in the audit trail.

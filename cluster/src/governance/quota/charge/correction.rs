@@ -19,8 +19,8 @@ use nethical_ledger::outcome::ReservationOutcomeV1;
 use nethical_ledger::quota::reservation::ReservationKey;
 use nethical_protocol::action::{Action, money};
 use nethical_protocol::api::StatsBy;
-use nethical_protocol::control::LimitOwner;
 use nethical_protocol::control::caller::forbidden;
+use nethical_protocol::control::{LimitKind, LimitOwner};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, KeyedId};
 
@@ -29,7 +29,7 @@ use crate::decide::replica::PartitionReplica;
 use crate::decide::reply::unit_name;
 use crate::governance::quota::Quota;
 use crate::governance::quota::charge::backdate::{self, Backdate};
-use crate::governance::quota::charge::{ChargeRequestV1, CorrectionV1};
+use crate::governance::quota::charge::{ChargeRequestV1, CorrectionV1, is_money_or_tokens};
 use crate::governance::quota::usage::last_decision;
 use crate::runtime::problem::not_found;
 
@@ -52,8 +52,8 @@ pub(in crate::governance::quota) fn adjustment_refused(reason: String) -> Proble
     Problem::new(Code::InvalidChange, format!("nothing was adjusted: {reason}"))
 }
 
-/// Completes an adjustment's command from the audit trail, and checks its credits and the owners of
-/// its budgets. This runs on the leader of the agent's partition.
+/// Completes an adjustment's command from the audit trail, and checks its units, its credits and the
+/// owners of its budgets. This runs on the leader of the agent's partition.
 pub(super) async fn prepare(
     quota: &Quota,
     replica: &PartitionReplica,
@@ -61,6 +61,8 @@ pub(super) async fn prepare(
     correction: &CorrectionV1,
     charge: &mut ChargeV1,
 ) -> Result<(), Problem> {
+    check_custom_units(quota, request)?;
+
     let call = &request.call;
     if let Some(id) = correction.decision {
         let (at_ns, decided) = corrected_decision(quota, replica, id, charge).await?;
@@ -96,6 +98,23 @@ pub(super) async fn prepare(
     check_owners(quota, replica, correction.party, charge)?;
     if has_credit(charge) {
         check_agent_credit(quota, replica, call, charge, backdate.as_ref()).await?;
+    }
+    Ok(())
+}
+
+/// Refuses a custom unit unless one of the tenant's limits counts its amounts. A backdated
+/// adjustment needs no budget, so it would otherwise record a misspelt unit and report success.
+fn check_custom_units(quota: &Quota, request: &ChargeRequestV1) -> Result<(), Problem> {
+    let view = quota.control_cache.view();
+    for (unit, _) in &request.amounts {
+        let is_counted = view
+            .limits_of(&request.call.tenant)
+            .any(|(_, spec)| spec.unit == *unit && !matches!(spec.kind, LimitKind::Concurrency { .. }));
+        if !is_counted && !is_money_or_tokens(unit) {
+            return Err(adjustment_refused(format!(
+                "{unit:?} is not money, tokens or the unit of one of the tenant's budgets or rate limits"
+            )));
+        }
     }
     Ok(())
 }
