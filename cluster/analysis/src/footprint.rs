@@ -5,13 +5,14 @@ mod origins;
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::sync::Arc;
 
 use super::Effects;
 use super::danger::{BLOCKED, Danger, Finding, Severity};
 use super::environment::{Environment, FileState};
 use super::fuel::{BYTES_PER_UNIT, FUEL_MAX, Fuel};
 use super::local::LocalState;
-use super::paths::{PathInfo, PathKind};
+use super::paths::{HomeDirectories, PathInfo, PathKind};
 use super::reach::Reach;
 use super::word::{UNKNOWN_TEXT, Word};
 use credentials::{Credential, CredentialPositions, Credentials};
@@ -160,6 +161,8 @@ pub struct Footprint {
     pub fallback_directory: Option<String>,
     /// The absolute path of the agent's workspace, or empty if the caller did not provide it.
     pub workspace: String,
+    /// The paths of the user's home directory, if the caller provided them.
+    pub home_directories: Arc<HomeDirectories>,
     /// The commands that caused the findings.
     pub(crate) origins: Origins,
     /// The name of the program that is currently being analysed.
@@ -183,6 +186,7 @@ impl Footprint {
         Self {
             directory: self.directory.clone(),
             workspace: self.workspace.clone(),
+            home_directories: Arc::clone(&self.home_directories),
             environment: self.environment.clone(),
             ..Self::with_fuel(fuel)
         }
@@ -215,6 +219,7 @@ impl Footprint {
         if nested.charge_copy(self.directory.len() + self.workspace.len()) {
             nested.directory.clone_from(&self.directory);
             nested.workspace.clone_from(&self.workspace);
+            nested.home_directories = Arc::clone(&self.home_directories);
             nested.environment = self.environment.clone();
             analyse(&mut nested);
         }
@@ -342,6 +347,10 @@ impl Footprint {
             return PathInfo::classify(&Word::from(UNKNOWN_TEXT));
         }
         let mut path_info = classify(path);
+        if let Some(rest) = self.home_directories.strip_unconventional(&path_info.path) {
+            let in_home = classify(format!("~{rest}"));
+            path_info.add_home_protections(&in_home);
+        }
         match self.workspace_relative(&path_info.path) {
             Some(relative) => path_info.kind = classify(relative.to_owned()).kind,
             // The form of the path suggests the workspace, but the actual workspace is elsewhere.

@@ -146,6 +146,7 @@ impl<'a> Analysis<'a> {
         let footprint = Analysis::of(action).footprint;
         self.footprint.reach = footprint.reach;
         self.footprint.workspace = footprint.workspace;
+        self.footprint.home_directories = footprint.home_directories;
         self.footprint.has_unknown_host = footprint.has_unknown_host;
     }
 

@@ -5,6 +5,7 @@
 //! `..` are resolved first, which makes `/tmp/../etc` a system path. Relative paths are assumed to
 //! start in the workspace.
 
+mod home;
 mod well_known;
 
 use std::borrow::Cow;
@@ -15,6 +16,7 @@ use super::word::{UNKNOWN, Word};
 use crate::fuel::Fuel;
 use crate::knowledge::Knowledge;
 use crate::knowledge::paths::{PathTrait, PathTraits};
+pub use home::{HOME_DIRECTORIES_FIELD, HomeDirectories};
 use well_known::Root;
 
 /// The category of a path.
@@ -98,6 +100,17 @@ impl PathInfo {
     /// copy them and pass them to programs.
     pub fn is_key(&self) -> bool {
         self.has_trait(PathTrait::Key) && !self.has_trait(PathTrait::Public)
+    }
+
+    /// Adds the protections of `in_home`, which is the same path written with `~`.
+    pub(crate) fn add_home_protections(&mut self, in_home: &Self) {
+        self.traits = self.traits.union(in_home.traits.without_lenient());
+        if matches!(
+            (self.kind, in_home.kind),
+            (_, PathKind::Home) | (PathKind::InWorkspace | PathKind::OutsideWorkspace, PathKind::Personal)
+        ) {
+            self.kind = in_home.kind;
+        }
     }
 
     /// Classifies the path in `word` using the built-in knowledge base and `custom`, the custom

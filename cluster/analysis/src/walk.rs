@@ -6,6 +6,7 @@ mod dispatch;
 pub(crate) mod outline;
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use nethical_protocol::action::Action;
 
@@ -13,7 +14,7 @@ use super::amounts::{self, Micros};
 use super::args::{Role, argument_role};
 use super::languages::{self, Language, SQL, UNSPECIFIED};
 use super::local::{LOCAL_FACTS, LocalFactMode, LocalFacts};
-use super::paths::{PathInfo, PathKind};
+use super::paths::{HomeDirectories, PathInfo, PathKind};
 use super::programs::{Flow, network};
 use super::tools::ToolTraits;
 use super::{Effects, Footprint, LIST_ENTRIES_MAX, Value, files, hosts, names, recipients};
@@ -136,17 +137,20 @@ impl<'t> Walk<'t> {
 
     /// Sets the initial directory and the workspace (the agent's project directory) if the action's
     /// resource is a working directory. The workspace is the `workspace` field of the action's
-    /// context, and defaults to the working directory. Also reads the context's local facts.
+    /// context, and defaults to the working directory. Also reads the context's local facts and home
+    /// directory.
     pub(super) fn set_context(&mut self, resource_type: &str, resource_id: &str, context_json: &str) {
         if context_json.contains(LOCAL_FACTS)
             && let Ok(LocalFactsContext { local_facts }) = serde_json::from_str(context_json)
         {
             self.footprint.local_state.mode = LocalFactMode::Reported(local_facts);
         }
+        self.footprint.home_directories = Arc::new(HomeDirectories::from_context(context_json));
         let Some(directory) = working_directory(resource_type, resource_id) else { return };
         let context = Value::parse(context_json);
         self.footprint.directory.clone_from(&directory.path);
-        self.footprint.workspace = choose_workspace(directory, &context).unwrap_or_default();
+        self.footprint.workspace =
+            choose_workspace(directory, &context, &self.footprint.home_directories).unwrap_or_default();
     }
 
     /// Analyses all arguments.
@@ -478,6 +482,7 @@ pub fn workspace_of(action: &Action) -> Option<String> {
     choose_workspace(
         working_directory(&action.resource_type, &action.resource_id)?,
         &Value::parse(&action.context_json),
+        &HomeDirectories::from_context(&action.context_json),
     )
 }
 
@@ -487,14 +492,14 @@ pub(super) fn working_directory(resource_type: &str, resource_id: &str) -> Optio
         .then(|| PathInfo::classify(&resource_id.into()))
 }
 
-fn choose_workspace(directory: PathInfo, context: &Value<'_>) -> Option<String> {
+fn choose_workspace(directory: PathInfo, context: &Value<'_>, homes: &HomeDirectories) -> Option<String> {
     let root = context.get("workspace").and_then(Value::as_text).map(|root| PathInfo::classify(&root.into()));
-    root.into_iter().chain([directory]).find(is_workspace).map(|root| root.path)
+    root.into_iter().chain([directory]).find(|path_info| is_workspace(path_info, homes)).map(|root| root.path)
 }
 
 /// Returns `true` if a directory is a plausible workspace, that is, a project directory. System
 /// directories, entire home directories and shared directories such as `/tmp` are not plausible.
-fn is_workspace(path_info: &PathInfo) -> bool {
+fn is_workspace(path_info: &PathInfo, homes: &HomeDirectories) -> bool {
     let is_shared = ["/tmp", "/srv", "/opt", "/mnt", "/data"].contains(&&*path_info.path)
         || ends_with_any(
             &path_info.path,
@@ -506,6 +511,7 @@ fn is_workspace(path_info: &PathInfo) -> bool {
     );
     !is_shared
         && !is_non_project
+        && homes.strip_unconventional(&path_info.path) != Some("")
         && !path_info.is_secret()
         && (path_info.path.starts_with(['/', '~']) || path_info.path.contains(":/"))
 }

@@ -6,6 +6,15 @@ use nethical_protocol::control::KEY_PREFIX;
 pub(crate) mod guard;
 pub mod hook;
 
+/// Returns the value of `$HOME`, followed by its real path if that differs. An agent can use either
+/// path, and its working directory usually has the real one.
+pub fn home_directories() -> Vec<String> {
+    let Ok(home) = std::env::var("HOME") else { return Vec::new() };
+    let real = std::fs::canonicalize(&home).ok().and_then(|real| real.into_os_string().into_string().ok());
+    let real = real.filter(|real| *real != home);
+    std::iter::once(home).chain(real).collect()
+}
+
 /// Returns `true` if `token` has the form of an API key or a JWT. Any other text may be the admin
 /// token, which an agent must not have.
 fn is_key_or_jwt(token: &str) -> bool {

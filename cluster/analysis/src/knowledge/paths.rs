@@ -27,6 +27,13 @@ impl PathTraits {
     pub fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
+
+    /// Returns the set without the traits that make a path look safer, such as `Regenerable`.
+    pub(crate) fn without_lenient(self) -> Self {
+        let lenient =
+            [PathTrait::Regenerable, PathTrait::Public, PathTrait::Project].map(|path_trait| 1 << path_trait as u16);
+        Self(self.0 & !lenient.iter().sum::<u16>())
+    }
 }
 
 /// The directory that a path or path pattern is relative to.
@@ -126,12 +133,8 @@ impl PathPatterns {
         }
         let traits = traits.union(self.hidden_secret_traits(anchor, &components, fuel));
 
-        // A glob that matches a known name might also match other files. It must not inherit traits
-        // that make a path look safer, such as `Regenerable`.
-        let lenient =
-            [PathTrait::Regenerable, PathTrait::Public, PathTrait::Project].map(|path_trait| 1 << path_trait as u16);
-        let inherited = self.traits_of_components(anchor, &components, fuel);
-        traits.union(PathTraits(inherited.0 & !lenient.iter().sum::<u16>()))
+        // A glob that matches a known name might also match other files.
+        traits.union(self.traits_of_components(anchor, &components, fuel).without_lenient())
     }
 
     /// Returns the traits of secrets if the last component is a glob for hidden files, such as `.e*`,

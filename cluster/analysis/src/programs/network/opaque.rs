@@ -46,7 +46,7 @@ pub fn scan_arguments(words: &[Word], footprint: &mut Footprint) {
 pub fn scan(text: &str, footprint: &mut Footprint) {
     for token in text.split(|ch: char| ch.is_whitespace() || "\"'`()<>,;=".contains(ch)) {
         let path = token.trim_start_matches('@');
-        if starts_with_any(path, &HOME_PREFIXES) {
+        if starts_with_any(path, &HOME_PREFIXES) || footprint.home_directories.strip_unconventional(path).is_some() {
             let path_info = footprint.classify_path(&Word::from(path));
             footprint.has_personal_file |= is_personal(&path_info, footprint);
         } else if is_address(token) && footprint.charge_copy(WORD_BYTES + token.len()) {

@@ -19,7 +19,7 @@ use super::overlap::{may_equal, overlap};
 const IGNORED_DEVICES: [&str; 4] = ["/dev/null", "/dev/stdout", "/dev/stderr", "/dev/tty"];
 /// Stands for any number of directories.
 const ANY_DEPTH: &str = "**";
-/// The directories that `~` may stand for.
+/// The directories that `~` may stand for, in addition to the reported ones.
 const HOME_DIRECTORIES: [&str; 4] = ["/home/*", "/Users/*", "/root", "?:/Users/*"];
 /// Maximum length of a path in bytes (`PATH_MAX` on Linux). A longer path is treated as unknown.
 const PATH_BYTES_MAX: usize = 4_096;
@@ -92,9 +92,11 @@ fn resolved_components(path: &str) -> Components {
 }
 
 /// Returns the file names of each location that a path may refer to.
-fn locations(path: &str) -> Vec<Components> {
+fn locations(path: &str, footprint: &Footprint) -> Vec<Components> {
     if let Some(rest) = path.strip_prefix('~') {
-        return HOME_DIRECTORIES.iter().map(|home| resolved_components(&format!("{home}/{rest}"))).collect();
+        let in_home = |home: &str| resolved_components(&format!("{home}/{rest}"));
+        let reported = footprint.home_directories.paths().map(in_home);
+        return HOME_DIRECTORIES.into_iter().map(in_home).chain(reported).collect();
     }
     // On macOS, `/etc`, `/tmp` and `/var` are links into `/private`.
     let mut all = vec![resolved_components(path)];
@@ -156,10 +158,10 @@ impl PathTarget {
         let workspace_relative = workspace_relative.filter(|_| is_disposable || !path.contains(UNKNOWN));
         let widened_path = with_wildcards(path, is_disposable);
 
-        let mut anchored = locations(&widened_path);
+        let mut anchored = locations(&widened_path, footprint);
         let mut floating = match workspace_relative {
             Some(workspace_relative) => vec![resolved_components(workspace_relative)],
-            None if is_disposable => locations(path),
+            None if is_disposable => locations(path, footprint),
             None => anchored.clone(),
         };
         for components in &mut floating {
@@ -200,10 +202,10 @@ impl<'a> Matcher<'a> {
         let is_known = (1..=PATH_BYTES_MAX).contains(&footprint.workspace.len());
         let mut workspaces = Vec::new();
         if is_known {
-            workspaces = locations(&footprint.workspace);
-            workspaces.extend(locations(&format!("{}/{WORKTREES}", footprint.workspace)));
+            workspaces = locations(&footprint.workspace, footprint);
+            workspaces.extend(locations(&format!("{}/{WORKTREES}", footprint.workspace), footprint));
         }
-        Self { footprint, fuel, workspaces, homes: locations("~") }
+        Self { footprint, fuel, workspaces, homes: locations("~", footprint) }
     }
 
     /// Returns `true` if the action may reach a path that fits `pattern` through `target`.
@@ -315,7 +317,8 @@ impl<'a> Matcher<'a> {
         overlap(&pattern, &path_parts, &ANY_DEPTH, is_same, self.fuel)
     }
 
-    /// Returns the part of `path` below the home directory that contains the workspace.
+    /// Returns the part of `path` below the home directory that contains the workspace. A reported
+    /// home directory is unverified, so it can only narrow the result.
     fn strip_home<'p>(&self, path: &'p str) -> Option<&'p str> {
         let workspace = self.footprint.workspace.as_str();
         // The home directory has this many components, including the empty one before the first
@@ -325,8 +328,13 @@ impl<'a> Matcher<'a> {
             Some("root") => 2,
             _ => return path.strip_prefix('~'),
         };
-        let home: Vec<&str> = workspace.split('/').take(depth).collect();
-        let rest = path.strip_prefix('~').or_else(|| path.strip_prefix(home.join("/").as_str()))?;
+        let home = workspace.split('/').take(depth).collect::<Vec<_>>().join("/");
+        // For example, `/home/CORP` is not a home directory if `/home/CORP/ann` is one.
+        let is_below_home = |other: &str| other.strip_prefix(home.as_str()).is_some_and(|rest| rest.starts_with('/'));
+        if self.footprint.home_directories.paths().any(is_below_home) {
+            return path.strip_prefix('~');
+        }
+        let rest = path.strip_prefix('~').or_else(|| path.strip_prefix(home.as_str()))?;
         (rest.is_empty() || rest.starts_with('/')).then_some(rest)
     }
 }

@@ -28,11 +28,16 @@ fn call(directory: &str, tool: &str, args: &Json) -> Action {
 
 /// Checks shell commands that run in `directory`. They share one bundle, and so one cache.
 fn check_in(directory: &str, condition: &str, matching: &[&str], others: &[&str]) {
+    check_with_context(directory, &json!({}), condition, matching, others);
+}
+
+fn check_with_context(directory: &str, context: &Json, condition: &str, matching: &[&str], others: &[&str]) {
     let bundle = Bundle::validate(&rules(condition)).expect("a valid rule");
     let detectors = Detectors::new();
     for (commands, expected) in [(matching, Verdict::Block), (others, Verdict::Allow)] {
         for command in commands {
             let call = call(directory, "Bash", &json!({ "command": command }));
+            let call = Action { context_json: context.to_string(), ..call };
             let evaluated = evaluate_action(&detectors, &bundle, &call, AgentAttributes::default(), &[]);
             assert_eq!(evaluated.evaluation.verdict.0, expected, "{condition}: {command}");
         }
@@ -158,6 +163,37 @@ fn reads_match_the_home_directory_in_any_spelling() {
         &["cat taxes/a.txt", "grep -r total ."],
     );
     check(r#"path_matches["/etc/hosts"]"#, &["cat /private/etc/hosts", "cat ~/../../etc/hosts"], &["cat hosts"]);
+}
+
+#[test]
+fn patterns_match_in_a_reported_home_directory() {
+    for home in ["/var/home/ann", "/home/CORP/ann", "/data/ann", "/tmp/x/home"] {
+        let workspace = format!("{home}/shop");
+        let context = json!({ "home_directories": ["/link/ann", home] });
+        let absolute = format!("cat {home}/taxes/a.txt");
+        let matching = ["cat ~/taxes/a.txt", "cat ../taxes/a.txt", "cat /link/ann/taxes/a.txt", absolute.as_str()];
+        for condition in [r#"path_matches["~/taxes"]"#.to_owned(), format!(r#"path_matches["{home}/taxes"]"#)] {
+            // A pattern with a full path names only one of the two directories.
+            let matching = if condition.contains('~') { &matching[..] } else { &matching[..2] };
+            check_with_context(&workspace, &context, &condition, matching, &["cat taxes/a.txt"]);
+        }
+        check_with_context(
+            &workspace,
+            &context,
+            r#"changes_path["db/schema"]"#,
+            &["touch ~/shop/db/schema/1.sql"],
+            &[],
+        );
+    }
+}
+
+#[test]
+fn a_reported_home_directory_only_narrows_exceptions() {
+    let context = json!({ "home_directories": ["/etc", "/home/CORP/ann"] });
+    for condition in [r#"changes_path["*, !~/notes/"]"#, r#"changes_outside["~/notes"]"#] {
+        let matching = ["touch /etc/notes/a.txt", "touch /home/CORP/notes/a.txt"];
+        check_with_context("/home/CORP/ann/shop", &context, condition, &matching, &["touch ~/notes/a.txt"]);
+    }
 }
 
 #[test]

@@ -31,7 +31,7 @@ use crate::connect::http::AdminClient;
 use crate::connect::layout::config_directory;
 use crate::connect::local;
 use crate::connect::sender::{Decider, StartingClient};
-use crate::enforcement::is_key_or_jwt;
+use crate::enforcement::{home_directories, is_key_or_jwt};
 use crate::output::{Exit, exit_error};
 
 /// Maximum number of tools on one page of a tool list.
@@ -100,6 +100,8 @@ pub struct Authorizer {
     pub pins: ToolPins,
     /// The scope that `--task-tools` declares.
     pub task: Option<TaskScope>,
+    /// The paths of the user's home directory, which are reported with each client request.
+    pub home_directories: Vec<String>,
     /// The reason why each withheld tool was removed from the latest tool list, keyed by tool name.
     withheld: Mutex<BTreeMap<String, String>>,
 }
@@ -141,11 +143,11 @@ impl Authorizer {
             None => Arc::new(client),
         };
         let task = args.task_tools.as_deref().map(|list| TaskScope::parse(list, &args.server_name())).transpose()?;
-        Ok(Self { nodes, task, ..Self::with_decider(cluster, args, pins) })
+        Ok(Self { nodes, task, home_directories: home_directories(), ..Self::with_decider(cluster, args, pins) })
     }
 
     /// Creates an authorizer that sends its requests to `cluster`. It cannot make dry runs, and has no
-    /// task scope.
+    /// task scope or home directory.
     pub fn with_decider(cluster: Arc<dyn Decider>, args: &GuardArgs, pins: ToolPins) -> Self {
         let tenant = args.tenant.clone();
         let agent = args.agent.clone();
@@ -172,6 +174,7 @@ impl Authorizer {
             server_name,
             pins,
             task: None,
+            home_directories: Vec::new(),
             withheld,
         }
     }

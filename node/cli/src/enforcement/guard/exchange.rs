@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
+use nethical_analysis::paths::HOME_DIRECTORIES_FIELD;
 use nethical_client::Action;
 use nethical_client::ruling::Ruling;
 use nethical_client::ruling::result::{CALL_BYTES_MAX, NOT_REPLACED, source_of};
@@ -144,6 +145,11 @@ impl Exchange {
         let mut action = self.assign_session(action);
         if let Some(scope) = &self.authorizer.task {
             action = scope.apply(method, action).map_err(parse_denial)?;
+        }
+        if !self.authorizer.home_directories.is_empty() {
+            let homes = json!({ HOME_DIRECTORIES_FIELD: self.authorizer.home_directories }).to_string();
+            action.context_json =
+                merge_objects("context", &action.context_json, &homes).map_err(parse_denial)?.into_owned();
         }
         if !self.caller.credential.is_empty() {
             // An approval covers the context, so a caller cannot use it by sending another's session id.

@@ -249,6 +249,16 @@ async fn protocol_messages_need_no_decision_and_allowed_messages_are_forwarded_u
 }
 
 #[tokio::test]
+async fn a_call_carries_the_home_directories() {
+    let (mut authorizer, cluster) = guard();
+    Arc::get_mut(&mut authorizer).expect("not shared").home_directories = vec!["/data/ann".to_owned()];
+    let exchange = Exchange::new(&authorizer);
+    let line = call("7", &json!({}));
+    assert_eq!(exchange.check_client_message(&line).await, Disposition::Forward(line));
+    assert_eq!(cluster.last_action().context_json, r#"{"home_directories":["/data/ann"]}"#);
+}
+
+#[tokio::test]
 async fn denied_and_undecided_calls_return_error_results() {
     let (authorizer, _) = guard();
     let exchange = Exchange::new(&authorizer);

@@ -12,12 +12,14 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use nethical_analysis::local::{LOCAL_FACTS, LocalFactQueries, LocalFacts, Removal};
+use nethical_analysis::paths::HOME_DIRECTORIES_FIELD;
 use nethical_analysis::{glob, workspace_of};
 use nethical_protocol::action::{Action, ActionKind};
 
 use super::coding_agent::CodingAgent;
 use super::event::Event;
 use super::sandbox;
+use crate::enforcement::home_directories;
 
 pub mod child;
 mod files;
@@ -47,10 +49,11 @@ const GIT_REDIRECTIONS: [&str; 4] = ["GIT_COMMON_DIR", "GIT_DIR", "GIT_INDEX_FIL
 /// Tools that only wait, often for minutes, for the user or for a subagent that reports its own calls.
 const WAITING_TOOLS: [&str; 4] = ["Agent", "AskUserQuestion", "ExitPlanMode", "Task"];
 
-/// Sets the fields `workspace`, `sandboxed` and `local_facts` of an event, or removes them if they do
-/// not apply. Also updates the state of the event's session in `directory`.
+/// Sets the fields `workspace`, `home_directories`, `sandboxed` and `local_facts` of an event, or removes
+/// them if they do not apply. Also updates the state of the event's session in `directory`.
 pub async fn add_local_facts(coding_agent: CodingAgent, event: &mut Event, directory: Option<&Path>) {
     event.set("workspace", std::env::var("CLAUDE_PROJECT_DIR").ok().filter(|workspace| !workspace.is_empty()));
+    event.set(HOME_DIRECTORIES_FIELD, Some(home_directories()));
     // Only the hook may provide this field, so remove any value that the event came with.
     event.set(LOCAL_FACTS, None::<LocalFacts>);
     let needs_sandbox_check = sandbox::set_sandboxed_field(coding_agent, event);
@@ -117,13 +120,15 @@ async fn inspect_call(
     event.set(LOCAL_FACTS, (needs_links || has_removals).then_some(facts));
 }
 
-/// Returns an action that has only the working directory and the workspace of an event.
+/// Returns an action that has only the working directory, the workspace and the home directory of an event.
 fn directory_action(event: &Event) -> Action {
+    let workspace = event.field::<String>("workspace");
+    let homes = event.field::<Vec<String>>(HOME_DIRECTORIES_FIELD);
     Action {
         kind: ActionKind::ToolCall,
         resource_type: "cwd".to_owned(),
         resource_id: event.field("cwd").unwrap_or_default(),
-        context_json: json!({ "workspace": event.field::<String>("workspace") }).to_string(),
+        context_json: json!({ "workspace": workspace, HOME_DIRECTORIES_FIELD: homes }).to_string(),
         ..Action::default()
     }
 }

@@ -68,6 +68,16 @@ async fn a_tool_call_is_an_action_of_the_agent_in_the_url() {
 }
 
 #[tokio::test]
+async fn a_tool_call_keeps_the_reported_home_directories() {
+    let rig = rig(Scripted::with_decisions(vec![Ok(decision(""))])).await;
+    let mut event = shell("call_0123456789abcdef");
+    event["home_directories"] = json!(["/data/dev"]);
+    rig.post("/hooks/codex", &event).await;
+    let seen = rig.script.actions();
+    assert!(seen[0].context_json.contains(r#""home_directories":["/data/dev"]"#));
+}
+
+#[tokio::test]
 async fn every_agent_gets_responses_in_its_own_format() {
     let answer_with = |fields: Value| {
         let mut output = json!({ "hookEventName": "PreToolUse" });

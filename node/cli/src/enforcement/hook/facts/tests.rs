@@ -321,5 +321,14 @@ async fn the_hook_removes_supplied_facts_and_preserves_the_arguments() {
     let mut event = Event::parse(text).expect("an object");
     add_local_facts(CodingAgent::Gemini, &mut event, None).await;
     event.set("workspace", None::<String>);
+    event.set("home_directories", None::<String>);
     assert_eq!(serde_json::to_string(&event).expect("JSON"), r#"{"tool_input":{"n":1e999,"n":2}}"#);
+}
+
+#[tokio::test]
+async fn the_hook_reports_its_own_home_directory() {
+    let mut event = Event::parse(r#"{"home_directories":["/forged"]}"#).expect("an object");
+    add_local_facts(CodingAgent::Gemini, &mut event, None).await;
+    let reported: Vec<String> = event.field("home_directories").unwrap_or_default();
+    assert_eq!(reported.into_iter().next(), std::env::var("HOME").ok());
 }

@@ -53,6 +53,9 @@ pub struct Event<'a> {
     permission_mode: Option<String>,
     /// The project's root directory, if it differs from `cwd`. `nethical hook run` adds this field.
     workspace: Option<String>,
+    /// The path of the user's home directory, and its real path if that differs. `nethical hook run`
+    /// adds this field.
+    home_directories: Option<Vec<String>>,
     /// The targets of symbolic links, and the content that the call would destroy. `nethical hook run`
     /// adds this field if the call needs it.
     #[schema(value_type = Option<Object>)]
@@ -112,6 +115,8 @@ struct McpContext {
 struct ActionContext<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     workspace: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    home_directories: Option<&'a [String]>,
     #[serde(skip_serializing_if = "Option::is_none")]
     local_facts: Option<&'a LocalFacts>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -214,6 +219,7 @@ impl<'a> Event<'a> {
         let (kind, name) = self.tool();
         let (resource_type, resource_id) = self.resource(&name);
         let context = ActionContext {
+            home_directories: self.home_directories.as_deref(),
             local_facts: self.local_facts.as_ref(),
             sandboxed: self.is_sandboxed(),
             call_identity: Some(self.call_identity(kind)),
