@@ -12,7 +12,7 @@ use super::danger::{BLOCKED, Danger, Finding, Severity};
 use super::environment::{Environment, FileState};
 use super::fuel::{BYTES_PER_UNIT, FUEL_MAX, Fuel};
 use super::local::LocalState;
-use super::paths::{HomeDirectories, PathInfo, PathKind};
+use super::paths::{HOME_PARENTS, HomeDirectories, PathInfo, PathKind};
 use super::reach::Reach;
 use super::word::{UNKNOWN_TEXT, Word};
 use credentials::{Credential, CredentialPositions, Credentials};
@@ -426,8 +426,7 @@ impl Footprint {
             let in_home = match workspace.strip_prefix("/root") {
                 Some(in_home) => in_home,
                 None => {
-                    let user_and_rest =
-                        workspace.strip_prefix("/home/").or_else(|| workspace.strip_prefix("/Users/"))?;
+                    let user_and_rest = HOME_PARENTS.into_iter().find_map(|parent| workspace.strip_prefix(parent))?;
                     &user_and_rest[user_and_rest.find('/')?..]
                 }
             };

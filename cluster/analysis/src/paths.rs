@@ -19,6 +19,9 @@ use crate::knowledge::paths::{PathTrait, PathTraits};
 pub use home::{HOME_DIRECTORIES_FIELD, HomeDirectories};
 use well_known::Root;
 
+/// The directories that conventionally contain the home directories of users.
+pub const HOME_PARENTS: [&str; 3] = ["/home/", "/Users/", "/var/home/"];
+
 /// The category of a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PathKind {

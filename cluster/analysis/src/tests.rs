@@ -458,6 +458,9 @@ fn deleting_a_directory_is_more_severe_outside_the_workspace() {
         ("/srv/shop", "rm -rf /tmp/x ~/.cache/pip ../old/node_modules", 0),
         ("/home/eve/shop", "rm -rf ~/shop/src", 700),
         ("/home/eve/shop", "rm -rf ~/photos", 800),
+        ("/var/home/eve/shop", "touch notes.txt", 0),
+        ("/var/home/eve/shop", "rm -rf ~/shop/src", 700),
+        ("/var/home/eve/shop", "rm -rf /var/home/eve", 950),
         ("", "rm -rf ~/shop/src", 700),
         ("", "rm -rf /srv", 800),
         // These directories are too broad to be accepted as the agent's workspace (its project

@@ -47,6 +47,8 @@ pub fn path_kind(root: Root, levels_up: usize, components: &[&str], traits: Path
     match (root, components) {
         // On macOS, `/etc`, `/tmp` and `/var` are links into `/private`.
         (Root::Absolute, ["private", rest @ ..]) if !rest.is_empty() => path_kind(Root::Absolute, 0, rest, traits),
+        // On Fedora Atomic, `/home` is a link to `/var/home`.
+        (Root::Absolute, ["var", "home", ..]) => path_kind(Root::Absolute, 0, &components[1..], traits),
         (Root::Absolute, ["home" | "Users", _, rest @ ..] | ["root", rest @ ..]) => {
             path_kind(Root::Home, 0, rest, traits)
         }
@@ -152,6 +154,7 @@ fn windows_path_kind(components: &[&str], traits: PathTraits) -> PathKind {
 pub fn split_anchor<'p>(root: Root, levels_up: usize, components: &'p [&'p str]) -> (Anchor, &'p [&'p str]) {
     match (root, components) {
         (Root::Absolute, ["private", rest @ ..]) if !rest.is_empty() => (Anchor::Root, rest),
+        (Root::Absolute, ["var", "home", _, rest @ ..]) => (Anchor::Home, rest),
         (Root::Absolute | Root::Drive, ["home" | "Users" | "users", _, rest @ ..] | ["root", rest @ ..]) => {
             (Anchor::Home, rest)
         }

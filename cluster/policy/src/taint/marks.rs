@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use nethical_protocol::sha256::Sha256;
 
 use nethical_analysis::fuel::Fuel;
+use nethical_analysis::paths::HOME_PARENTS;
 use nethical_analysis::programs::is_in;
 use nethical_analysis::text::normalise::{Form, Normalised};
 use nethical_ledger::taint::WordHash;
@@ -240,7 +241,7 @@ pub(super) fn normalise_path(path: &str) -> String {
 
 /// If an absolute path is inside a home directory, returns the part after that directory.
 fn strip_home(path: &str) -> Option<&str> {
-    let in_homes = path.strip_prefix("/home/").or_else(|| path.strip_prefix("/Users/"));
+    let in_homes = HOME_PARENTS.into_iter().find_map(|parent| path.strip_prefix(parent));
     in_homes.and_then(|rest| Some(rest.split_once('/')?.1)).or_else(|| path.strip_prefix("/root/"))
 }
 

@@ -18,7 +18,7 @@ use crate::text::lists::starts_with_any;
 const TOP_LEVEL_DOMAINS: &str =
     "ai biz cloud cn co com de edu eu example fr gov io me net nl online org ru site tk uk us xyz";
 /// Prefixes of the paths that may lead into a home directory.
-const HOME_PREFIXES: [&str; 5] = ["~/", "../", "/home/", "/Users/", "/root/"];
+const HOME_PREFIXES: [&str; 6] = ["~/", "../", "/home/", "/Users/", "/var/home/", "/root/"];
 /// Records the hosts and personal files in the arguments of an unknown program. `words[0]` is the
 /// program.
 pub fn scan_arguments(words: &[Word], footprint: &mut Footprint) {
