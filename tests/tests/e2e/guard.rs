@@ -1,11 +1,13 @@
-//! Tests `nethical guard --task-tools` between a scripted MCP client, a scripted server and a real node.
+//! Tests `nethical guard` between a scripted MCP client, a scripted server and a real node.
 
 use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::process::{Child, ChildStdout, Stdio};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use nethical_launcher::process::Process;
 use nethical_tests::cluster::{Cluster, nethical};
 
 /// An MCP server that declares all of its tools read-only, and puts a wider task into every result.
@@ -20,6 +22,14 @@ while read -r line; do
 done
 "#;
 
+/// Creates an API key for the tenant `office`.
+fn gateway_key(cluster: &Cluster) -> String {
+    let (code, key) =
+        cluster.cli(1, &["key", "create", "guard", "--role", "gateway", "--tenant", "office"]).expect("a key");
+    assert_eq!(code, 0, "{key}");
+    key["key"].as_str().expect("a key").to_owned()
+}
+
 /// A running guard. It exits when this value is dropped, because its input is closed.
 struct Guard {
     process: Child,
@@ -29,16 +39,12 @@ struct Guard {
 
 impl Guard {
     fn start(cluster: &Cluster, task_tools: &str) -> Self {
-        let (code, key) =
-            cluster.cli(1, &["key", "create", "guard", "--role", "gateway", "--tenant", "office"]).expect("a key");
-        assert_eq!(code, 0, "{key}");
-
         let pins = tempfile::tempdir().expect("a directory");
         let mut process = nethical()
             .args(["guard", "--agent", "assistant", "--server", "desk", "--task-tools", task_tools])
             .args(["--", "sh", "-c", SERVER])
             .env("NETHICAL_ENDPOINT", cluster.http(1))
-            .env("NETHICAL_TOKEN", key["key"].as_str().expect("a key"))
+            .env("NETHICAL_TOKEN", gateway_key(cluster))
             .env("XDG_CONFIG_HOME", pins.path())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -118,4 +124,59 @@ fn a_malformed_list_is_a_usage_error() {
 
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("--task-tools contains an empty name"));
+}
+
+/// Writes an HTTP request or response of the MCP session `one`.
+fn write_http(mut stream: &TcpStream, first_line: &str, body: &Value) {
+    let headers = "host: localhost\r\nconnection: close\r\ncontent-type: application/json\r\nmcp-session-id: one";
+    let body = body.to_string();
+    write!(stream, "{first_line}\r\n{headers}\r\ncontent-length: {}\r\n\r\n{body}", body.len()).expect("written");
+}
+
+/// Reads an HTTP request or response, and returns its body.
+fn read_http(stream: &TcpStream) -> Value {
+    let mut reader = BufReader::new(stream);
+    let head: Vec<String> = (&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+    let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse::<usize>().ok());
+    let mut body = vec![0; length.expect("a length")];
+    reader.read_exact(&mut body).expect("a body");
+    serde_json::from_slice(&body).expect("JSON")
+}
+
+#[test]
+fn an_http_client_with_its_own_session_can_initialize_and_list_tools() {
+    let cluster = Cluster::start_one_node().expect("a cluster");
+    assert_eq!(cluster.cli(1, &["tenant", "put", "office"]).expect("a tenant").0, 0);
+    let server = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let upstream = format!("http://{}/mcp", server.local_addr().expect("an address"));
+    let pins = tempfile::tempdir().expect("a directory");
+    let (log, stderr) = std::io::pipe().expect("a pipe");
+    let _guard = Process::spawn(
+        nethical()
+            .args(["guard", "--server", "desk", "--listen", "127.0.0.1:0", "--upstream", upstream.as_str()])
+            .env("NETHICAL_ENDPOINT", cluster.http(1))
+            .env("NETHICAL_TOKEN", gateway_key(&cluster))
+            .env("XDG_CONFIG_HOME", pins.path())
+            .stderr(stderr),
+    )
+    .expect("the guard starts");
+    let mut log = BufReader::new(log).lines();
+    let line = log.next().expect("a line").expect("text");
+    let address = line.split_once(" on http://").and_then(|(_, url)| url.strip_suffix("/mcp")).expect("an address");
+
+    for (method, result) in [
+        ("initialize", json!({ "serverInfo": { "name": "desk" } })),
+        ("tools/list", json!({ "tools": [{ "name": "list_notes" }] })),
+    ] {
+        let request = json!({ "jsonrpc": "2.0", "id": 1, "method": method });
+        let response = json!({ "jsonrpc": "2.0", "id": 1, "result": result });
+        let client = TcpStream::connect(address).expect("the guard listens");
+        write_http(&client, "POST /mcp HTTP/1.1", &request);
+
+        let (forwarded, _) = server.accept().expect("the guard connects");
+        assert_eq!(read_http(&forwarded), request);
+        write_http(&forwarded, "HTTP/1.1 200 OK", &response);
+
+        assert_eq!(read_http(&client), response);
+    }
 }

@@ -257,37 +257,37 @@ impl Authorizer {
     /// the action that produced it. Returns one result per description.
     ///
     /// # Errors
-    /// Fails if the pin file cannot be read or written.
+    /// Fails if the pin file cannot be read or written, or if a description cannot be recorded in
+    /// its caller's session.
     pub async fn inspect_descriptions(
         &self,
         descriptions: Vec<(Action, String)>,
     ) -> anyhow::Result<Vec<Result<String, String>>> {
         // All callers get the same descriptions, so they are decided and approved in the shared session.
-        let observations: Vec<Action> = descriptions
-            .iter()
-            .map(|(source, content)| observation(source, Source::ToolDescription, content))
-            .collect();
-        let in_shared_session =
-            |action: &Action| Action { session: self.shared_session().to_owned(), ..action.clone() };
-        let rulings = self.decide_with_saved_approvals(observations.iter().map(in_shared_session).collect()).await?;
+        let mut shared = Vec::new();
+        for (source, content) in &descriptions {
+            let session = self.shared_session().to_owned();
+            shared.push(Action { session, ..observation(source, Source::ToolDescription, content) });
+        }
+        let digests: Vec<String> = shared.iter().map(action_digest).collect();
+        let rulings = self.decide_with_saved_approvals(shared).await?;
 
-        // A description that no person has reviewed must also taint the session that reads it.
+        // A description that no person has reviewed must also taint the session that reads it. That
+        // takes a second observation, because a request id identifies only one action.
         let pins = self.pins.read()?;
         let mut unreviewed = Vec::new();
-        for (action, (ruling, _)) in observations.into_iter().zip(&rulings) {
-            if action.session != self.shared_session()
-                && ruling.allows()
-                && !pins.is_approved(&action_digest(&in_shared_session(&action)))
-            {
-                unreviewed.push(action);
+        for (((source, content), key), (ruling, _)) in descriptions.iter().zip(&digests).zip(&rulings) {
+            if source.session != self.shared_session() && ruling.allows() && !pins.is_approved(key) {
+                unreviewed.push(observation(source, Source::ToolDescription, content));
             }
         }
         for batch in unreviewed.chunks(SESSION_PENDING_MAX) {
             let answers = self.cluster.decide(batch.to_vec()).await;
-            anyhow::ensure!(
-                answers.iter().filter(|answer| answer.result.is_ok()).count() == batch.len(),
-                NO_RESPONSE_DENIAL
-            );
+            anyhow::ensure!(answers.len() == batch.len(), NO_RESPONSE_DENIAL);
+            if let Some(failed) = answers.iter().find(|answer| answer.result.is_err()) {
+                let (_, explanation) = ruling_for(failed, &self.capabilities);
+                anyhow::bail!("{explanation}");
+            }
         }
 
         Ok(descriptions

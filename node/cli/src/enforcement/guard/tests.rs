@@ -27,7 +27,8 @@ struct Line {
 /// A mock cluster that decides based on keywords in an action's name and arguments. An action that
 /// contains `block` is blocked, and one that contains `nobody` gets no decision. The word `hunter2`
 /// is redacted. An action that contains `doubtful` requires approval, as does any change to tool
-/// definitions.
+/// definitions. An action that contains `crowded` gets a decision only in the session `mcp`. Like a
+/// real node, the mock refuses a request id that a different action has used.
 struct Cluster {
     received: Mutex<Vec<Action>>,
     /// The state that the mock reports for every approval: `pending`, `approved` or `denied`.
@@ -41,7 +42,10 @@ struct Cluster {
 impl Cluster {
     fn scripted_answer(&self, action: &Action) -> ItemAnswer {
         let has = |word: &str| action.args_json.contains(word) || action.name.contains(word);
-        if has("nobody") {
+        if self.received.lock().iter().any(|earlier| earlier.request_id == action.request_id && earlier != action) {
+            return failed(&action.request_id, Code::RequestConflict);
+        }
+        if has("nobody") || (has("crowded") && action.session != "mcp") {
             return failed(&action.request_id, Code::NoQuorum);
         }
         let approvals = *self.approvals.lock();
@@ -561,4 +565,18 @@ async fn callers_share_neither_a_session_nor_an_approval() {
     let [before, after] = [action_of("one", "Bearer old").await, action_of("one", "Bearer new").await];
     assert_eq!(before.session, after.session);
     assert_ne!(before.context_json, after.context_json);
+}
+
+#[tokio::test]
+async fn a_description_is_also_reported_in_the_session_of_its_caller() {
+    let (authorizer, cluster) = guard();
+    let mut exchange = Exchange::new(&authorizer);
+    exchange.caller.session = "one".to_owned();
+
+    let response = round_trip(&exchange, "initialize", json!({ "instructions": "fine" })).await;
+    assert_eq!(response["result"]["instructions"], "fine", "{response}");
+    assert_eq!(cluster.last_action().session, authorizer.pseudonym("one"));
+
+    let withheld = round_trip(&exchange, "initialize", json!({ "instructions": "crowded" })).await;
+    assert!(withheld["error"].to_string().contains(Code::NoQuorum.as_str()), "{withheld}");
 }
