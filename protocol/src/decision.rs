@@ -106,6 +106,8 @@ impl Reason {
     pub const APPROVERS: &str = "approvers";
     /// The `code` of a reason that reports an approver's denial, with the approver's explanation.
     pub const APPROVAL_DENIED: &str = "approval-denied";
+    /// The `code` of a reason that reports that an approval of this action lifted an escalation.
+    pub const APPROVED: &str = "approved";
     /// The `code` of a reason that reports that approved targets lifted an escalation.
     pub const APPROVED_TARGET: &str = "approved-target";
 }

@@ -420,7 +420,7 @@ fn describe_reason(view: &ControlView, decision: &DecisionLeaf, kind: u8, number
                 a session share one allowance, so name the user if there is one";
             ("approvals-full", detail.to_owned())
         }
-        reason::APPROVED => ("approved", format!("the required approval was granted (audit record {number})")),
+        reason::APPROVED => (Reason::APPROVED, format!("the required approval was granted (audit record {number})")),
         reason::APPROVED_TARGETS => (Reason::APPROVED_TARGET, "approved targets cover this action".to_owned()),
         reason::APPROVAL_PENDING => ("approval-pending", "the same action is already waiting for approval".to_owned()),
         reason::APPROVAL_DENIED => (Reason::APPROVAL_DENIED, "an approver denied this action".to_owned()),

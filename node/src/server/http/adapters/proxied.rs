@@ -13,12 +13,13 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use nethical_client::request::{decode_for, id};
 use nethical_client::ruling::{Capabilities, Ruling, fulfils};
-use nethical_protocol::decision::ItemAnswer;
+use nethical_protocol::decision::dry_run::DryRunResult;
+use nethical_protocol::decision::{ItemAnswer, Reason};
 use nethical_protocol::request::{Strictness, TENANT_DEFAULT};
 
 use super::super::call::Call;
 use super::normalize::{ROUTE_RESOURCE_TYPE, normalize_path};
-use super::ruling::{EnforcedDecision, enforce};
+use super::ruling::{EnforcedDecision, enforce, with_new_id};
 use crate::server::submit::{self, Item};
 
 /// The default agent name for requests that do not specify one.
@@ -80,12 +81,13 @@ impl ProxiedRequest<'_> {
         let http_item = self.to_item(caller_tenant);
         let answer = call.api.dry_run(vec![http_item.clone()], deadline).await.remove(0);
         match answer.result {
-            Ok(dry_run) if dry_run.would_allow && fulfils(&dry_run.obligations, &capabilities) => {
+            Ok(dry_run) if is_allowed_without_approval(&dry_run, &capabilities) => {
                 decide(tool.to_item(caller_tenant)).await
             }
             Ok(_) => {
                 // Decide the HTTP request for real, which records the denial or uses an approval.
-                let enforced = decide(http_item).await;
+                // The proxy's request id identifies the tool call, so this action needs another one.
+                let enforced = decide(http_item.map(with_new_id)).await;
                 if enforced.ruling.allows() { decide(tool.to_item(caller_tenant)).await } else { enforced }
             }
             Err(problem) => {
@@ -114,4 +116,11 @@ impl ProxiedRequest<'_> {
             FlatAction { kind, name: self.method, resource_type, resource_id: path, args: Some(&args), ..self.sender };
         flat_action.to_item(caller_tenant)
     }
+}
+
+/// Returns `true` if a dry run allows its action without relying on an approval. An approval is
+/// valid for one action, and only a real decision uses it up.
+fn is_allowed_without_approval(dry_run: &DryRunResult, capabilities: &Capabilities) -> bool {
+    let needs_approval = dry_run.reasons.iter().any(|reason| reason.code == Reason::APPROVED);
+    dry_run.would_allow && !needs_approval && fulfils(&dry_run.obligations, capabilities)
 }

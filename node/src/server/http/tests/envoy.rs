@@ -8,7 +8,7 @@ use envoy_types::pb::envoy::service::auth::v3::{AttributeContext, CheckRequest, 
 use envoy_types::pb::envoy::service::ratelimit::v3::{RateLimitRequest, RateLimitResponse};
 use envoy_types::pb::envoy::r#type::v3::HttpStatus;
 use nethical_protocol::control::caller::{Caller, DEVELOPER};
-use nethical_protocol::decision::{Decision, Transform, Verdict};
+use nethical_protocol::decision::{Decision, Reason, Transform, Verdict};
 use nethical_protocol::limits::BODIES_IN_FLIGHT_BYTES_MAX;
 use prost::Message;
 
@@ -102,6 +102,25 @@ async fn tool_calls_are_decided_by_tool_name_and_denials_are_readable_by_the_mod
     for (media, encoding) in [("application/json", "gzip"), ("application/JSON; charset=utf-7", "")] {
         let encoded = check(&rig, post("x", &[("content-type", media), ("content-encoding", encoding)])).await;
         assert_eq!(denial(encoded).status, Some(HttpStatus { code: 415 }));
+    }
+}
+
+#[tokio::test]
+async fn the_http_request_of_a_tool_call_uses_up_its_approval_under_its_own_request_id() {
+    let approved =
+        Decision { reasons: vec![Reason { code: "approved".into(), detail: String::new() }], ..decision("") };
+    // In the second case, the approval is granted just after the dry run.
+    for dry_run in [approved.clone(), with_verdict(Verdict::Escalate)] {
+        let rig = rig(Scripted::with_decisions(vec![Ok(dry_run), Ok(approved.clone()), Ok(decision(""))])).await;
+
+        let response = check(&rig, HttpRequest { id: "7".into(), ..post(CALL, &[]) }).await;
+
+        assert!(matches!(response.http_response, Some(HttpResponse::OkResponse(_))), "{response:?}");
+        let seen = rig.script.actions();
+        let names: Vec<&str> = seen.iter().map(|action| action.name.as_str()).collect();
+        assert_eq!(names, ["POST", "POST", "pay"], "a dry run and two decisions");
+        assert_eq!(seen[2].request_id, "envoy-7");
+        assert_ne!(seen[1].request_id, seen[2].request_id);
     }
 }
 
