@@ -157,8 +157,11 @@ impl GuardArgs {
 
     /// Returns the server's pin file in `directory`. Without `--server`, the server is identified
     /// by its full command line or URL.
+    ///
+    /// Neither the cluster nor the tenant is part of the identity. Both can change with the profile,
+    /// and a new pin file would accept changed tool definitions without approval.
     fn pin_file(&self, directory: &Path) -> ToolPins {
-        let mut identity = vec![self.tenant.as_deref().unwrap_or_default(), self.agent.as_deref().unwrap_or_default()];
+        let mut identity = vec![self.agent.as_deref().unwrap_or_default()];
         match (&self.server, &self.upstream) {
             (Some(server), _) => identity.push(server.as_str()),
             (None, Some(upstream)) => identity.push(upstream.as_str()),

@@ -453,9 +453,10 @@ fn no_response_ruling() -> (Ruling, String) {
     (Ruling::No { retry_after_ms: None }, NO_RESPONSE_DENIAL.to_owned())
 }
 
-/// Returns a digest that identifies an action among the actions of one server.
+/// Returns a digest that identifies an action among the actions of one server. It includes the
+/// tenant, because tenants share the pin file, and a saved approval skips the tenant's policy.
 fn action_digest(action: &Action) -> String {
-    digest(&[action.session.as_str(), action.name.as_str(), action.args_json.as_str()])
+    digest(&[action.tenant.as_str(), action.session.as_str(), action.name.as_str(), action.args_json.as_str()])
 }
 
 /// Returns `true` if the action was allowed by a person's approval.

@@ -97,7 +97,11 @@ fn guard() -> (Arc<Authorizer>, Arc<Cluster>) {
 /// Starts a guard that uses the mock cluster. All guards started by this function act for the same
 /// agent.
 fn start_authorizer(cluster: &Arc<Cluster>, command: &str) -> Arc<Authorizer> {
-    let args = Line::parse_from(["guard", "--agent", "ann", "--tenant", "shop", "--", command]).guard;
+    start_authorizer_in(cluster, "shop", command)
+}
+
+fn start_authorizer_in(cluster: &Arc<Cluster>, tenant: &str, command: &str) -> Arc<Authorizer> {
+    let args = Line::parse_from(["guard", "--agent", "ann", "--tenant", tenant, "--", command]).guard;
     Arc::new(Authorizer::with_decider(cluster.clone(), &args, args.pin_file(cluster.directory.path())))
 }
 
@@ -210,7 +214,11 @@ async fn round_trip(exchange: &Exchange, method: &str, result: Value) -> Value {
 /// Starts a guard whose server lists two tools: `pay`, with the given description, and `find`.
 /// Returns the tool names that the client receives.
 async fn list_tools(cluster: &Arc<Cluster>, description: &str) -> Vec<String> {
-    let exchange = Exchange::new(&start_authorizer(cluster, "/opt/books.sh"));
+    list_tools_in(cluster, "shop", description).await
+}
+
+async fn list_tools_in(cluster: &Arc<Cluster>, tenant: &str, description: &str) -> Vec<String> {
+    let exchange = Exchange::new(&start_authorizer_in(cluster, tenant, "/opt/books.sh"));
     let tools = json!([{ "name": "pay", "description": description }, { "name": "find" }]);
     let answer = round_trip(&exchange, "tools/list", json!({ "tools": tools })).await;
     let tools = answer["result"]["tools"].as_array().expect("a list");
@@ -478,6 +486,17 @@ async fn a_changed_tool_is_withheld_across_restarts_until_a_person_approves() {
     assert_eq!(list_tools(&cluster, "Pays twice.").await, ["pay", "find"]);
     *cluster.approvals.lock() = "pending";
     assert_eq!(list_tools(&cluster, "Pays.").await, ["find"], "the new definition is pinned");
+}
+
+#[tokio::test]
+async fn another_tenant_keeps_the_pins_but_not_the_approved_descriptions() {
+    let (_, cluster) = guard();
+    *cluster.approvals.lock() = "approved";
+    assert_eq!(list_tools_in(&cluster, "shop", "doubtful").await, ["pay", "find"]);
+
+    *cluster.approvals.lock() = "pending";
+    assert_eq!(list_tools_in(&cluster, "coding", "doubtful").await, ["find"]);
+    assert_eq!(list_tools_in(&cluster, "coding", "Pays twice.").await, ["find"]);
 }
 
 #[tokio::test]

@@ -208,11 +208,12 @@ pub async fn install(args: InstallArgs, format: Format) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Tells the user which cluster the hooks now use, and warns if their tenant has changed.
+/// Tells the user which cluster the hooks and guards now use, and warns if their tenant has changed.
 fn print_connection(layout: &Layout, saved: &Installation, planned: &Installation) {
     let endpoints = planned.profile.endpoints.join(",");
     eprint_line(&format!(
-        "all hooks and `nethical` commands use {endpoints}, as saved in {}",
+        "all hooks use {endpoints}, as saved in {}. By default, so do `nethical` commands, and MCP guards from their \
+         next start",
         layout.profile.display()
     ));
 
