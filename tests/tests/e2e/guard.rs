@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, ChildStdout, Stdio};
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -178,5 +179,29 @@ fn an_http_client_with_its_own_session_can_initialize_and_list_tools() {
         write_http(&forwarded, "HTTP/1.1 200 OK", &response);
 
         assert_eq!(read_http(&client), response);
+    }
+}
+
+#[test]
+fn a_signal_reaches_the_server_and_a_server_that_ignores_it_is_killed() {
+    for (signal, trap, code) in [
+        (Signal::TERM, "'exit 11' TERM", 11),
+        (Signal::INT, "'exit 12' INT", 12),
+        (Signal::HUP, "'exit 13' HUP", 13),
+        (Signal::TERM, "'' TERM", 1),
+    ] {
+        // The server runs until its input closes. Unlike `read`, `wait` cannot miss a signal.
+        let server = format!("trap {trap}; exec 3<&0; cat <&3 >/dev/null & echo ready >&2; wait");
+        let (stdin, _client) = std::io::pipe().expect("a pipe");
+        let (log, stderr) = std::io::pipe().expect("a pipe");
+        let mut guard =
+            Process::spawn(nethical().args(["guard", "--", "sh", "-c", server.as_str()]).stdin(stdin).stderr(stderr))
+                .expect("the guard starts");
+        let mut log = BufReader::new(log).lines();
+        assert_eq!(log.next().expect("a line").expect("text"), "ready");
+
+        guard.signal(signal).expect("the guard is running");
+
+        assert_eq!(guard.wait_blocking().expect("the guard exits").code(), Some(code), "{trap}");
     }
 }

@@ -7,6 +7,7 @@ use std::ffi::OsStr;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 
@@ -16,7 +17,6 @@ use reqwest::Url;
 use tokio::fs::File;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Mutex, mpsc};
 
 use crate::connect::current::DEV_ENDPOINT;
@@ -31,6 +31,7 @@ mod listing;
 mod message;
 mod pins;
 mod schemas;
+mod shutdown;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -38,6 +39,7 @@ mod tests;
 use authorizer::Authorizer;
 use exchange::{Disposition, Exchange};
 use pins::{ToolPins, digest};
+use shutdown::ShutdownSignals;
 
 /// Maximum size of a message, in bytes. A larger message cannot be checked, so the guard exits.
 const MESSAGE_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -197,11 +199,11 @@ async fn run_proxy(mut args: GuardArgs) -> anyhow::Result<u8> {
     }
 
     let exchange = Exchange::new(&authorizer);
+    let mut signals = ShutdownSignals::install()?;
     let mut server = start_server(&args.command, profile.and_then(|profile| profile.token_variable))?;
     let to_server = server.stdin.take().context("opening the MCP server's standard input")?;
     let from_server = BufReader::new(server.stdout.take().context("opening the MCP server's standard output")?);
     let client = Mutex::new(unbuffered_stdio(std::io::stdout())?);
-    let mut sigterm = signal(SignalKind::terminate())?;
 
     // Both directions send to the server through this queue. The server's side has only a weak
     // sender, so the server's input closes as soon as the client's messages end.
@@ -213,18 +215,31 @@ async fn run_proxy(mut args: GuardArgs) -> anyhow::Result<u8> {
 
     // An MCP client shuts down a server by closing the server's input. Keep forwarding the server's
     // output after that.
-    let session = async {
+    let relay = async {
         tokio::select! {
-            result = server_messages => result?,
-            Err(error) = client_messages => return Err(error),
+            result = server_messages => result,
+            Err(error) = client_messages => Err(error),
         }
+    };
+    // The relay is fused, because it may already have ended when a signal arrives.
+    let mut relay = pin!(futures::FutureExt::fuse(relay));
+    let session = async {
+        relay.as_mut().await?;
         anyhow::Ok(server.wait().await?)
     };
-    tokio::select! {
+    let signal = tokio::select! {
         status = session => return Ok(server_exit_code(status?)),
-        _ = sigterm.recv() => server.start_kill()?,
-    }
-    Ok(server_exit_code(server.wait().await?))
+        signal = signals.receive() => signal,
+    };
+
+    // Keep relaying while the server shuts down, so that its writes neither block nor fail. The client
+    // may already be gone, so an error must not cut the shutdown short.
+    let mut stopping = pin!(signals.stop_server(&mut server, signal));
+    let status = tokio::select! {
+        status = stopping.as_mut() => status,
+        _ = relay => stopping.await,
+    };
+    Ok(server_exit_code(status?))
 }
 
 /// Returns an unbuffered handle to standard input or standard output.
