@@ -8,7 +8,7 @@
 //! is a *drill* that uses none of them. [`choose_target`] decides which.
 #![allow(clippy::disallowed_methods, reason = "these files are made before a node runs with them")]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -149,6 +149,10 @@ pub async fn restore(
     }
 
     let members = plan.members();
+    if let Some(warning) = zone_loss_warning(control.newest_topology(), &members) {
+        spinner.suspend(|| output::eprint_line(&format!("warning: {warning}")));
+    }
+
     let nodes: Vec<_> = members.iter().map(PeerConfig::ring_node).collect();
     let prepared = Box::pin(offline.prepare(&control, &nodes, &lost_partitions, &target)).await;
     // `prepare` may have failed because the former cluster is still running, so report that cause
@@ -164,6 +168,23 @@ pub async fn restore(
     offline.commit(&restored).await.map_err(to_command_error)?;
     spinner.finish_and_clear();
     Ok(RestoredCluster { dir, members, topology: restored.record.topology, report: restored.report })
+}
+
+/// Describes the loss of availability zones if the `former` cluster had any and the new `members` have
+/// none. This is not an error, because the site of a recovery or a drill may have no zones.
+fn zone_loss_warning(former: &Topology, members: &[PeerConfig]) -> Option<String> {
+    let zones: BTreeSet<&str> =
+        former.current_members().map(|member| member.zone.as_str()).filter(|zone| !zone.is_empty()).collect();
+    if zones.is_empty() || members.iter().any(|member| !member.zone.is_empty()) {
+        return None;
+    }
+
+    Some(format!(
+        "the former nodes had availability zones ({}), but the new nodes have none, so replicas will not be spread \
+         across zones. A node's zone cannot be changed later. To set zones, do not start these nodes, and restore \
+         again into a new directory with --zone ZONES",
+        Vec::from_iter(zones).join(", ")
+    ))
 }
 
 /// Describes the loss of restore points if the restored cluster writes to a store of the `source`,

@@ -54,8 +54,8 @@ const REMOVED_PRINTED_MAX: usize = 20;
     Examples:\n  nethical init\n  nethical init zoo --name zoo --region eu-west-1 --host n1.example.org\n  \
     nethical init zoo --name zoo --region eu-west-1 --zone a,b,c --survive zone --host 10.0.0.1,10.0.0.2,10.0.0.3\n  \
     nethical init zoo --name zoo --residency EU_GDPR --region eu-west-1,eu-west-3,eu-central-1 --host 10.0.0.1,10.0.0.2,10.0.0.3\n  \
-    nethical init zoo2 --restore s3://backups/zoo --take-over --cluster zoo --region eu-west-1 --host 10.0.1.1,10.0.1.2,10.0.1.3\n  \
-    nethical init drill --restore s3://backups/zoo --backup s3://drills/zoo --cluster zoo --region eu-west-1 --host 10.0.2.1")
+    nethical init zoo2 --restore s3://backups/zoo --take-over --cluster zoo --region eu-west-1 --zone a,b,c --host 10.0.1.1,10.0.1.2,10.0.1.3\n  \
+    nethical init drill --restore s3://backups/zoo --backup s3://drills/zoo --cluster zoo --region eu-west-1 --zone a --host 10.0.2.1")
 )]
 pub struct InitArgs {
     /// New or empty directory in which to create the cluster's keys, certificates and node

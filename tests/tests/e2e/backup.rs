@@ -228,6 +228,26 @@ fn slow_a_drill_in_another_region_leaves_the_original_untouched() {
 }
 
 #[test]
+fn a_restore_does_not_silently_drop_availability_zones() {
+    const WARNING: &str = "warning: the former nodes had availability zones (a)";
+
+    let mut cluster = BackedUpCluster::with_layout(&[1], 1, "--backup $BACKUP --zone a", None);
+    cluster.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
+    cluster.machines.kill("zoo");
+
+    let printed = cluster.run_ok(
+        "mkdir drills && nethical init drill --restore $BACKUP --backup $PWD/drills --cluster zoo --region eu-west-1 \
+         --host $HOSTS",
+    );
+    assert!(printed.contains(WARNING), "{printed}");
+
+    cluster.machines.set_variable("ZONES", "a,b,c");
+    let documented = PAGE.lines().find(|line| line.starts_with("$ nethical init zoo2")).expect("a restore command");
+    let printed = cluster.run_ok(documented.trim_start_matches("$ "));
+    assert!(printed.contains("survives any one zone") && !printed.contains(WARNING), "{printed}");
+}
+
+#[test]
 #[ignore = "needs NETHICAL_TEST_S3: the URL of a bucket"]
 fn a_cluster_is_restored_from_a_bucket() {
     let bucket = required_path("NETHICAL_TEST_S3");
