@@ -92,6 +92,20 @@ fn an_old_node_directory_does_not_create_an_empty_cluster() {
 }
 
 #[test]
+fn a_node_that_waits_for_a_peer_with_an_expired_permission_mentions_the_expiry() {
+    let mut machines = Machines::for_nodes(2);
+    let host = Machines::new_host();
+    machines.run_ok(&format!("nethical init zoo --name zoo --region eu-west-1 --host {host} --nodes 2"));
+    let file = "zoo/node-2/data/initial-members.json";
+    machines.run_ok(&format!("sed '/expires_at/s/\"20[0-9][0-9]-/\"2000-/' {file} >old && mv old {file}"));
+
+    machines.start("zoo", &[1, 2]);
+    let readiness = format!("curl -s --noproxy '*' '{}/readyz?verbose'", endpoint(&host));
+    let checks = machines.wait_for_output(&readiness, "the cluster is created once");
+    assert!(checks.contains("may have expired"), "{checks}");
+}
+
+#[test]
 fn a_cluster_that_was_created_while_its_seed_was_down_stops_when_the_seed_returns() {
     let mut machines = Machines::for_nodes(2);
     let host = create(&mut machines, "");

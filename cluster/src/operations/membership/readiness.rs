@@ -107,10 +107,13 @@ impl Membership {
                  node's data directory and start it with a join token for that cluster"
                     .to_owned()
             }
-            (Some(_), None) => {
-                "the cluster is created once every initial node runs with its data directory from `nethical init`"
-                    .to_owned()
+            (Some(_), None) if self.options.restored_cluster_id.is_some() => {
+                "it is waiting to read that record from the backup".to_owned()
             }
+            (Some(_), None) => "the cluster is created once every initial node runs with a valid permission from \
+                `nethical init`. Another node's permission may have expired or be missing. Request /readyz?verbose \
+                from each node to find out which, and what to do"
+                .to_owned(),
             (None, None) => "it is looking for its cluster, because it has no valid permission to create one. Check \
                 that join.address lists a running member. If no node has its data any more, restore a backup. Only if \
                 the cluster has never run, copy data/initial-members.json from `nethical init` to this node, delete \
