@@ -248,6 +248,28 @@ fn a_restore_does_not_silently_drop_availability_zones() {
 }
 
 #[test]
+fn a_restored_directory_that_is_deployed_again_reports_its_own_address() {
+    let mut cluster = BackedUpCluster::with_layout(&[1], 1, "--backup $BACKUP", None);
+    cluster.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
+    cluster.machines.kill("zoo");
+
+    let host = cluster.successor.clone();
+    cluster.run_ok(&format!(
+        "nethical init zoo2 --restore $BACKUP --take-over --cluster zoo --region eu-west-1 --host {host} \
+         && cp -a zoo2 unused"
+    ));
+    cluster.machines.set_variable("NETHICAL_ENDPOINT", endpoint(&host));
+    cluster.machines.start("zoo2", &[1]);
+    cluster.wait_for_output("nethical status -o json", HEALTHY);
+    cluster.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
+    cluster.machines.kill("zoo2");
+
+    cluster.machines.start("unused", &[1]);
+    let status = cluster.wait_for_output("nethical status -o json", "the restored state is out of date");
+    assert!(status.contains(&format!("curl '{}/readyz?verbose'", endpoint(&host))), "{status}");
+}
+
+#[test]
 #[ignore = "needs NETHICAL_TEST_S3: the URL of a bucket"]
 fn a_cluster_is_restored_from_a_bucket() {
     let bucket = required_path("NETHICAL_TEST_S3");

@@ -282,7 +282,9 @@ impl<'a> Triage<'a> {
     /// Suggests the command that addresses the most urgent problem.
     fn next_command(&self) -> Option<String> {
         let status = self.status;
-        let suspect = self.unready.first().copied().or_else(|| self.leader_of_unavailable());
+        // Prefer a node whose address is known.
+        let unready = self.unready.iter().copied().min_by_key(|node| node.http.is_empty());
+        let suspect = unready.or_else(|| self.leader_of_unavailable());
         let draining = status.nodes.iter().find(|node| node.state == MemberState::Draining);
         let hosts = self.needed_unreachable_nodes().map(host_name).dedup().join(", ");
 
@@ -296,7 +298,7 @@ impl<'a> Triage<'a> {
         } else if let Some(failure) = self.failures.first() {
             Some(failure.command.clone())
         } else if let Some(node) = suspect {
-            Some(format!("curl 'http://{}/readyz?verbose'", strip_scheme(&node.http)))
+            Some(format!("curl 'http://{}/readyz?verbose'", http_address(node)))
         } else if status.all_agents_held {
             Some("nethical hold list".to_owned())
         } else if self.is_fully_healthy() && self.is_backup_failing() {
@@ -321,6 +323,11 @@ impl<'a> Triage<'a> {
 
 fn strip_scheme(address: &str) -> &str {
     address.trim_start_matches("http://")
+}
+
+/// Returns the HTTP address of a node, or a placeholder if the node has not announced it yet.
+fn http_address(node: &NodeStatus) -> String {
+    if node.http.is_empty() { format!("ADDRESS_OF_NODE_{}", node.id) } else { strip_scheme(&node.http).to_owned() }
 }
 
 /// Returns the host name of a node, or a description if its HTTP address is not of the form

@@ -50,8 +50,14 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
         ..group_status(group, &membership.topology.desired_nodes(group), &reports)
     };
     let groups: Vec<PartitionStatus> = membership.topology.groups().map(status_of).collect();
-    let nodes: Vec<NodeStatus> =
+    let mut nodes: Vec<NodeStatus> =
         topology.active_members().map(|member| node_status(member, &groups, &reports, now_ns / 1_000_000)).collect();
+    // A restored topology has no addresses until the members announce them to the control group.
+    if let Some(local) = nodes.iter_mut().find(|node| node.id == membership.options.node.0 && node.http.is_empty()) {
+        local.http.clone_from(&membership.options.addresses.http);
+        local.quic.clone_from(&membership.options.addresses.quic);
+    }
+
     let (survival, homes) = fault_tolerance(&topology, &nodes, &groups);
     let view = membership.control_cache.view();
     let all_agents_held = view

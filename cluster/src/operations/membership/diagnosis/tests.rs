@@ -226,6 +226,17 @@ fn the_readiness_endpoint_is_suggested_for_a_node_that_is_not_ready() {
 }
 
 #[test]
+fn the_suggested_readiness_url_never_has_an_empty_host() {
+    let mut status = cluster(3, 12, &[]);
+    status.nodes[0].ready = false;
+    status.nodes[0].http.clear();
+    assert_eq!(diagnose(&status).next_command.as_deref(), Some("curl 'http://ADDRESS_OF_NODE_1/readyz?verbose'"));
+
+    status.nodes[2].ready = false;
+    assert_eq!(diagnose(&status).next_command.as_deref(), Some("curl 'http://n3.example.org:8000/readyz?verbose'"));
+}
+
+#[test]
 fn a_faulty_disk_or_clock_is_named_and_uses_up_the_fault_tolerance() {
     for (fault, ready, cause, command) in [
         (NodeFault::DiskStalled, false, "The disk of node 3 is stalled", "on n3.example.org: iostat -x 1"),
