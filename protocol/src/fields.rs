@@ -45,7 +45,9 @@ impl<'a> JsonFields<'a> {
     /// top level of a request.
     pub fn parse(place: &str, text: &'a str) -> Result<Self, Problem> {
         let FieldList(remaining) = serde_json::from_str(text).map_err(|error| malformed(place, &error))?;
-        Ok(Self { object_path: place.to_owned(), remaining, known_names: Vec::with_capacity(2 * LINEAR_SEARCH_FIELDS) })
+        // `place` may contain a name that the caller chose, and is copied into the path of every field.
+        let object_path = truncate_for_error(place);
+        Ok(Self { object_path, remaining, known_names: Vec::with_capacity(2 * LINEAR_SEARCH_FIELDS) })
     }
 
     /// Removes and returns a field. A null value is treated as absent.
@@ -356,6 +358,12 @@ mod tests {
         let mut fields = JsonFields::parse("options", text).expect("an object");
         let _ = (fields.take("tenant"), fields.take("ttl_s"), fields.take("mode"));
         fields.finish().expect_err(text).detail
+    }
+
+    #[test]
+    fn the_path_of_a_field_does_not_repeat_a_long_object_name() {
+        let fields = JsonFields::parse(&"_".repeat(10_000), "{}").expect("an object");
+        assert!(fields.path("name").len() < 100);
     }
 
     #[test]

@@ -28,7 +28,7 @@ mod tests;
 
 pub use call::{CallParser, single_value};
 pub use id::extract_timestamp_ms;
-pub use merge::{merge_objects, to_json_object};
+pub use merge::{merge_defaults, merge_objects, to_json_object};
 pub use options::Mode;
 pub use person::{extract_person, extract_user};
 pub use task::extract_task_scope;

@@ -1,8 +1,10 @@
 //! Merges JSON objects without parsing their values, so that numbers and whitespace stay exactly as
 //! the caller wrote them.
+//!
+//! A caller can send objects with a hundred thousand fields, so names are looked up in an index.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -16,6 +18,14 @@ pub fn to_json_object(fields: &[JsonField<'_>]) -> String {
     }
     let format_field = |(name, raw): &JsonField<'_>| format!("{}:{}", Value::from(name.as_ref()), raw.get());
     format!("{{{}}}", fields.iter().map(format_field).collect::<Vec<_>>().join(","))
+}
+
+/// Builds a JSON object from `fields`, followed by the `defaults` whose names are not among them.
+pub fn merge_defaults<'a>(fields: &[JsonField<'a>], defaults: &[JsonField<'a>]) -> String {
+    let names: BTreeSet<&str> = fields.iter().map(|(name, _)| &**name).collect();
+    let inherited = defaults.iter().filter(|(name, _)| !names.contains(&**name));
+    let merged: Vec<JsonField<'a>> = fields.iter().chain(inherited).cloned().collect();
+    to_json_object(&merged)
 }
 
 /// Merges two JSON objects. Returns an error if they have different values for the same field,

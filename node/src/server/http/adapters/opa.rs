@@ -15,11 +15,13 @@ use serde_json::value::RawValue;
 use nethical_analysis::names::with_server;
 use nethical_client::request::id;
 use nethical_client::ruling::{Capabilities, Ruling, ruling_for};
+use nethical_protocol::api::check_bytes;
 use nethical_protocol::api::openapi::Description;
 use nethical_protocol::decision::{Decision, ItemAnswer};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonFields, malformed};
 use nethical_protocol::ids::DecisionId;
+use nethical_protocol::limits::NAME_BYTES_MAX;
 use nethical_protocol::request::missing_field;
 use nethical_protocol::schema::{Name, Object};
 
@@ -95,7 +97,7 @@ pub async fn evaluate(call: Call) -> HandlerResult {
     let input = body.take("input");
     body.finish()?;
     let input = input.ok_or_else(|| missing_field("input"))?;
-    let answers = decide_all(&call, &[input]).await;
+    let answers = decide_all(&call, &[input]).await?;
     Reply::json(&OpaResponse::from_answer(&answers[0], call.param("path"))?)
 }
 
@@ -112,7 +114,7 @@ pub async fn evaluate_many(call: Call) -> HandlerResult {
     let inputs = inputs.ok_or_else(|| missing_field("inputs"))?;
     submit::check_count("inputs", inputs.len())?;
 
-    let answers = decide_all(&call, &inputs.values().copied().collect::<Vec<_>>()).await;
+    let answers = decide_all(&call, &inputs.values().copied().collect::<Vec<_>>()).await?;
     let has_failed = answers.iter().any(|answer| OpaResponse::from_answer(answer, ALLOW).is_err());
     let to_entry = |answer| BatchEntry::new(OpaResponse::from_answer(answer, call.param("path")), has_failed);
     let responses = inputs.keys().map(String::as_str).zip(answers.iter().map(to_entry)).collect();
@@ -120,12 +122,14 @@ pub async fn evaluate_many(call: Call) -> HandlerResult {
     Ok(Reply::json(&BatchResponse { responses })?.status(status))
 }
 
-async fn decide_all(call: &Call, inputs: &[&RawValue]) -> Vec<ItemAnswer> {
+async fn decide_all(call: &Call, inputs: &[&RawValue]) -> Result<Vec<ItemAnswer>, Problem> {
+    // The path is read again for every input, and is the default name of its action.
+    check_bytes("path", call.param("path"), NAME_BYTES_MAX)?;
     let to_item = |input: &&RawValue| {
         input_to_item(input, call.param("path"), call.caller_tenant())
             .unwrap_or_else(|problem| Err(refuse(id::mint(), problem)))
     };
-    call.api.decide(inputs.iter().map(to_item).collect(), submit::deadline(None)).await
+    Ok(call.api.decide(inputs.iter().map(to_item).collect(), submit::deadline(None)).await)
 }
 
 /// Converts an OPA input into an action. If the input has no `action`, the rule's path is used as

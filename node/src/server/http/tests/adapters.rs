@@ -137,6 +137,20 @@ async fn searches_evaluate_only_cached_or_listed_candidates() {
 }
 
 #[tokio::test]
+async fn a_large_value_is_not_copied_into_every_item_of_a_batch() {
+    let rig = rig(Scripted::with_decisions(vec![])).await;
+    let large = "x".repeat(10_000);
+    let mut search = evaluation("ann", "pay", "");
+    search["subject"]["properties"] = json!({ "note": large });
+    search["candidates"] = (0..100).map(|number| number.to_string()).collect();
+    assert_eq!(rig.post("/access/v1/search/resource", &search).await.status, 413);
+
+    let inputs = json!({ "inputs": { "a": { "action": "pay" } } });
+    assert_eq!(rig.post(&format!("/v1/batch/data/{large}"), &inputs).await.status, 413);
+    assert!(rig.script.actions().is_empty());
+}
+
+#[tokio::test]
 async fn a_caller_limited_to_some_agents_cannot_read_cached_names_or_properties() {
     let rig = rig(Scripted::with_decisions((0..9).map(|_| ALLOW()).collect())).await;
     let mut named = evaluation("agent-1", "pay", "7");

@@ -11,9 +11,9 @@ use nethical_client::ruling::{Capabilities, FULFILLED, fulfils, ruling_for};
 use nethical_protocol::decision::dry_run::{DryRunAnswer, DryRunResult};
 use nethical_protocol::decision::{Decision, ItemAnswer, Obligation, Reason, Verdict};
 use nethical_protocol::error::Problem;
-use nethical_protocol::fields::{JsonField, JsonFields};
+use nethical_protocol::fields::JsonFields;
 use nethical_protocol::ids::DecisionId;
-use nethical_protocol::request::to_json_object;
+use nethical_protocol::request::merge_defaults;
 
 use super::super::format_timestamp;
 use super::request::EvaluationRequest;
@@ -180,10 +180,8 @@ fn merge_objects(first: &impl Serialize, second: &impl Serialize) -> Box<RawValu
     let second = to_json(second);
     let first_fields = JsonFields::parse("", &first).unwrap_or_default();
     let second_fields = JsonFields::parse("", &second).unwrap_or_default();
-    let is_new = |name: &str| !first_fields.remaining().iter().any(|(existing, _)| existing == name);
-    let second_fields = second_fields.remaining().iter().filter(|(name, _)| is_new(name));
-    let merged: Vec<JsonField<'_>> = first_fields.remaining().iter().chain(second_fields).cloned().collect();
-    RawValue::from_string(to_json_object(&merged)).expect("fields are JSON")
+    let merged = merge_defaults(first_fields.remaining(), second_fields.remaining());
+    RawValue::from_string(merged).expect("fields are JSON")
 }
 
 fn to_json(value: &impl Serialize) -> String {

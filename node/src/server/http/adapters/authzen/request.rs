@@ -11,7 +11,7 @@ use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonField, JsonFields, malformed};
 use nethical_protocol::limits::BATCH_ACTIONS_MAX;
-use nethical_protocol::request::{Strictness, missing_field, to_json_object};
+use nethical_protocol::request::{Strictness, merge_defaults, missing_field, to_json_object};
 
 use super::super::super::call::Call;
 use super::super::normalize;
@@ -212,7 +212,31 @@ pub fn check_expansion(call: &Call, count: usize, shared: &[JsonField<'_>]) -> R
 /// is returned unchanged, and fails later when it is parsed.
 fn with_defaults(evaluation: &str, defaults: &[JsonField<'_>]) -> String {
     let Ok(fields) = JsonFields::parse("", evaluation) else { return evaluation.to_owned() };
-    let is_missing = |name: &str| !fields.remaining().iter().any(|(existing, _)| existing == name);
-    let inherited: Vec<JsonField<'_>> = defaults.iter().filter(|(name, _)| is_missing(name)).cloned().collect();
-    to_json_object(&[fields.remaining(), &inherited].concat())
+    merge_defaults(fields.remaining(), defaults)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::*;
+
+    /// Comparing every pair of names takes about a minute, and an index less than a second.
+    #[test]
+    #[allow(clippy::disallowed_methods, reason = "the test measures real time")]
+    fn many_defaults_are_merged_into_many_fields_without_quadratic_work() {
+        let object = |prefix: char| {
+            let fields: Vec<String> = (0..60_000).map(|number| format!(r#""{prefix}{number:05}":0"#)).collect();
+            format!("{{{}}}", fields.join(","))
+        };
+        let evaluation = object('a');
+        let shared = object('b');
+        let defaults = JsonFields::parse("", &shared).expect("an object");
+
+        let started = Instant::now();
+        let merged = with_defaults(&evaluation, defaults.remaining());
+
+        assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
+        assert_eq!(merged.len(), evaluation.len() + shared.len() - 1);
+    }
 }

@@ -15,7 +15,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use nethical_protocol::control::caller::Permission;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonField, JsonFields, malformed, parse_u64};
-use nethical_protocol::request::{TENANT_DEFAULT, to_json_object};
+use nethical_protocol::request::{TENANT_DEFAULT, merge_defaults};
 
 use super::super::super::call::{Call, HandlerResult, Reply};
 use super::evaluation::{AuthZenObligation, custom_obligations, would_permit};
@@ -24,8 +24,8 @@ use super::{dry_run, may_use_entity_cache, request_id_to_echo};
 use crate::server::http::adapter_state::entity_cache::{Entities, Entity, EntityLists};
 use crate::server::submit::check_count;
 
-/// The fields of a search request that are not copied unchanged into each candidate's evaluation.
-const SEARCH_FIELDS: [&str; 5] = ["subject", "action", "resource", "page", "candidates"];
+/// The fields of a search request that are not part of a candidate's evaluation.
+const SEARCH_FIELDS: [&str; 2] = ["page", "candidates"];
 
 /// Handles `POST /access/v1/search/subject`.
 pub async fn subject(call: Call) -> HandlerResult {
@@ -87,15 +87,20 @@ async fn search(call: &Call, sought: EntityKind) -> HandlerResult {
 
     let mut candidates = match candidates {
         Some(listed) => {
+            // Check before parsing, which already copies the entity's type into each candidate.
+            check_expansion(call, listed.len(), fields.remaining())?;
             listed.iter().map(|entity| parse_candidate(entity, sought, &entities)).collect::<Result<_, Problem>>()?
         }
-        None => cached_candidates(&cached, &entities, sought),
+        None => {
+            let known = cached_candidates(&cached, &entities, sought);
+            check_expansion(call, known.len(), fields.remaining())?;
+            known
+        }
     };
     check_count("candidates", candidates.len())?;
     candidates.sort_by(|entity, other_entity| sort_key(entity).cmp(sort_key(other_entity)));
     candidates.dedup_by(|entity, other_entity| entity.is_same_entity(other_entity));
 
-    check_expansion(call, candidates.len(), fields.remaining())?;
     let entities = with_cached_properties(entities, &cached);
     let parse = |entity: &Entity| {
         EvaluationRequest::parse(&candidate_evaluation(&fields, &entities, sought, entity), call.caller_tenant())
@@ -194,8 +199,8 @@ fn with_cached_properties(entities: Entities, cached: &EntityLists) -> Entities 
     })
 }
 
-/// Builds the JSON evaluation for one candidate. `shared_fields` are copied from the search
-/// request.
+/// Builds the JSON evaluation for one candidate. All fields other than the entities are copied from
+/// `shared_fields`.
 fn candidate_evaluation(
     shared_fields: &JsonFields<'_>,
     entities: &Entities,
@@ -208,7 +213,7 @@ fn candidate_evaluation(
     });
     let entity_fields: Vec<JsonField<'_>> =
         encoded.iter().map(|(entity_kind, raw)| (Cow::Borrowed(entity_kind.field()), &**raw)).collect();
-    to_json_object(&[shared_fields.remaining(), &entity_fields].concat())
+    merge_defaults(&entity_fields, shared_fields.remaining())
 }
 
 /// Returns the sort key of a result, which is also used as the page token.
