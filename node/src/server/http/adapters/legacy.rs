@@ -21,7 +21,9 @@ use nethical_protocol::decision::{AgentStatus, Decision, Reason, Verdict};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonField, JsonFields};
 use nethical_protocol::json::without_nulls;
-use nethical_protocol::request::{self, TENANT_DEFAULT, merge_objects, missing_field, parse_kind, to_json_object};
+use nethical_protocol::request::{
+    CallParser, TENANT_DEFAULT, merge_objects, missing_field, parse_kind, to_json_object,
+};
 use nethical_protocol::schema::{LegacyVerdict, Name, Object};
 
 use super::format_timestamp;
@@ -63,7 +65,8 @@ nethical_protocol::schemas! {
         agent_id: Name,
         /// The action, either as a string or as an object that describes the call.
         action: Value,
-        /// The type of the action. Default: `query`.
+        /// The type of the action. Default: `query`. A `query` with a tool name or arguments is decided
+        /// as a `function_call`.
         action_type: Option<LegacyActionType>,
         /// The context of the action, as in `POST /v1/decisions`.
         context: Option<Object>,
@@ -122,6 +125,26 @@ pub fn kind_of(action_type: &str) -> Result<ActionKind, Problem> {
     })
 }
 
+/// Returns the action type under which a request is decided. `is_call` is `true` if the request
+/// describes a tool call.
+///
+/// The commands in a text are not analysed, so a call must not keep a legacy type for text. The
+/// default type gives way to the call. Any other is refused, because deciding a response as a tool
+/// call would skip the checks for outgoing messages.
+fn resolve_action_type(stated: Option<&str>, is_call: bool) -> Result<&str, Problem> {
+    match stated.unwrap_or("query") {
+        "query" if is_call => Ok("function_call"),
+        text_type @ ("response" | "user_input" | "generated_content" | "code_generation") if is_call => {
+            let detail = format!(
+                "action_type `{text_type}` is for text, but the request has a tool name or arguments: use \
+                 `function_call` for a tool call, or `message` or `model_call` for a text with such fields"
+            );
+            Err(Problem::new(Code::MalformedRequest, detail))
+        }
+        action_type => Ok(action_type),
+    }
+}
+
 fn decode(text: &str, caller_tenant: Option<&str>) -> Decoded {
     match parse_action(text, caller_tenant) {
         Ok((action, deadline_ms)) => Decoded { request_id: action.request_id.clone(), item: Ok(action), deadline_ms },
@@ -139,9 +162,12 @@ fn parse_action(text: &str, caller_tenant: Option<&str>) -> Result<(Action, Opti
         CONTEXT_FIELDS.into_iter().filter_map(|name| Some((name.into(), body.take(name)?))).collect();
     let action_type = legacy_fields.iter().find(|(name, _)| name == "action_type");
     let action_type = action_type.map(|(_, raw)| serde_json::from_str::<String>(raw.get())).transpose();
-    let action_type = action_type.map_err(|error| malformed(&error))?.unwrap_or_else(|| "query".to_owned());
+    let action_type = action_type.map_err(|error| malformed(&error))?;
 
     let raw_action = body.take("action");
+    let action_fields = raw_action.and_then(|raw| JsonFields::parse("action", raw.get()).ok()).unwrap_or_default();
+    let is_call = CallParser::describes_call(&body) || CallParser::describes_call(&action_fields);
+    let action_type = resolve_action_type(action_type.as_deref(), is_call)?;
     let (name, args_json) = parse_call(&mut body, raw_action)?;
     let deadline_ms = body.read_u64("deadline_ms")?;
     let agent: Option<String> = body.read("agent_id")?;
@@ -155,8 +181,8 @@ fn parse_action(text: &str, caller_tenant: Option<&str>) -> Result<(Action, Opti
         session: body.read("session")?.unwrap_or_default(),
         cohort: body.read("cohort")?.unwrap_or_default(),
         region: body.read("region_id")?.unwrap_or_default(),
-        kind: kind_of(&action_type)?,
-        name: name.unwrap_or(action_type),
+        kind: kind_of(action_type)?,
+        name: name.unwrap_or_else(|| action_type.to_owned()),
         args_json,
         context_json: merge_context(context, &legacy_fields)?,
         explain: true,
@@ -179,7 +205,7 @@ fn parse_action(text: &str, caller_tenant: Option<&str>) -> Result<(Action, Opti
 /// `{"content": text}`. An object is used as the arguments, and may specify the name in `name` or
 /// `tool`.
 fn parse_call(body: &mut JsonFields<'_>, action: Option<&RawValue>) -> Result<(Option<String>, String), Problem> {
-    let mut call = request::CallParser::default();
+    let mut call = CallParser::default();
     match action {
         None => {}
         Some(text) if text.get().starts_with('"') => {
@@ -376,6 +402,39 @@ mod tests {
         for text in [r#"{"agent_id":"a"}"#, r#"{"action":"x"}"#, r#"{"agent_id":"a","action":5}"#, "{"] {
             let problem = decode(text, None).item.expect_err(text).problem;
             assert_eq!(problem.code, Code::MalformedRequest, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_tool_call_is_never_decided_as_text() {
+        let kind = |fields: &str| {
+            let item = decode(&format!(r#"{{"agent_id":"a",{fields}}}"#), None).item;
+            item.map(|action| action.kind).map_err(|refusal| refusal.problem.code)
+        };
+        for call in [
+            r#""action":"clean up","tool":"bash","args":{"command":"ls"}"#,
+            r#""action":"clean up","tool_calls":[{"type":"function","function":{"name":"bash","arguments":"{}"}}]"#,
+            r#""action":"bash","action_input":{"command":"ls"}"#,
+            r#""action":{"name":"bash","command":"ls"}"#,
+            r#""action":{"type":"function","function":{"name":"bash","arguments":"{}"}}"#,
+        ] {
+            assert_eq!(kind(call), Ok(ActionKind::ToolCall), "{call}");
+            for (action_type, expected) in [
+                ("query", Ok(ActionKind::ToolCall)),
+                ("response", Err(Code::MalformedRequest)),
+                ("code_generation", Err(Code::MalformedRequest)),
+                ("command", Ok(ActionKind::CodeExecution)),
+                ("message", Ok(ActionKind::Message)),
+            ] {
+                assert_eq!(kind(&format!(r#"{call},"action_type":"{action_type}""#)), expected, "{action_type} {call}");
+            }
+        }
+        for text in [
+            r#""action":"hello""#,
+            r#""action":"hello","tool":null,"tool_calls":[],"args":{}"#,
+            r#""action":{"input":"hello"}"#,
+        ] {
+            assert_eq!(kind(text), Ok(ActionKind::Message), "{text}");
         }
     }
 
