@@ -136,6 +136,38 @@ async fn an_incomplete_body_gets_a_denial_instead_of_an_error() {
 }
 
 #[tokio::test]
+async fn only_a_body_that_could_be_a_tool_call_must_be_complete_and_readable() {
+    let rig = rig(Scripted::with_decisions(vec![Ok(decision("")); 6])).await;
+    let json = ("content-type", "application/json");
+    let upload = ("content-type", "image/png");
+    let mcp = ("mcp-protocol-version", "2025-06-18");
+    let partial = ("x-envoy-auth-partial-body", "true");
+    let longer = ("content-length", "9000");
+    let gzipped = ("content-encoding", "gzip");
+    let start = &CALL[..20];
+    for (request, status) in [
+        (post(start, &[partial]), Some(400)),
+        (post(start, &[upload, mcp, partial]), Some(400)),
+        (post(start, &[json, longer]), Some(400)),
+        (HttpRequest { size: -1, ..post(start, &[json, ("x-envoy-auth-partial-body", "false")]) }, Some(400)),
+        (post("x", &[gzipped]), Some(415)),
+        (post("x", &[upload, mcp, gzipped]), Some(415)),
+        (post("{}", &[json, ("content-length", "2")]), None),
+        (post("x", &[upload, partial, longer, gzipped]), None),
+        (HttpRequest { method: "GET".into(), ..post("", &[mcp]) }, None),
+        // A proxy that is configured to send no bodies.
+        (post("", &[json, longer, gzipped]), None),
+        (post("", &[longer]), None),
+        (HttpRequest { size: -1, ..post("", &[json]) }, None),
+    ] {
+        let answer = check(&rig, request.clone()).await;
+        let is_allowed = matches!(answer.http_response, Some(HttpResponse::OkResponse(_)));
+        let denied_with = if is_allowed { None } else { denial(answer).status.map(|status| status.code) };
+        assert_eq!(denied_with, status, "{request:?}");
+    }
+}
+
+#[tokio::test]
 async fn hits_are_counted_per_agent_and_denials_are_cached() {
     let answers = vec![Ok(decision("")), Ok(over_quota()), Err(overloaded())];
     let rig = rig(Scripted::with_decisions(answers)).await;

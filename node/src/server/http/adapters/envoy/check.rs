@@ -52,15 +52,8 @@ pub async fn check(call: Call, request: CheckRequest) -> Result<CheckResponse, P
     // Deny a request that cannot be checked instead of returning an error, after which Envoy may be
     // configured to allow it.
     let body = if http.raw_body.is_empty() { http.body.as_bytes() } else { &http.raw_body };
-    if is_body_incomplete(http, body) {
-        let detail = "Envoy did not send the complete body: enable with_request_body and disallow partial messages";
-        return Ok(denied_response(http_denial(400, detail), GrpcCode::PermissionDenied));
-    }
-    if !body.is_empty() && is_encoded(http) {
-        return Ok(denied_response(
-            http_denial(415, "a JSON body must be UTF-8 and must not have a Content-Encoding"),
-            GrpcCode::PermissionDenied,
-        ));
+    if let Err(denial) = check_body(http, body) {
+        return Ok(denied_response(denial, GrpcCode::PermissionDenied));
     }
 
     let host = match host_name(&http.host) {
@@ -87,36 +80,75 @@ pub async fn check(call: Call, request: CheckRequest) -> Result<CheckResponse, P
     Ok(check_response(&enforced, tool.as_ref()))
 }
 
-/// Returns `true` if the request may contain an MCP call, but Envoy sent only part of the body or
-/// none of it.
-fn is_body_incomplete(http: &HttpRequest, body: &[u8]) -> bool {
-    let is_partial = header(http, "x-envoy-auth-partial-body") == "true" && content_type(http).contains("json");
-    let is_missing = body.is_empty() && MCP_HEADERS.iter().any(|name| !header(http, name).is_empty());
-    http.method == "POST" && (is_partial || is_missing)
+/// Denies a request whose body could be an MCP call, unless the body is complete and readable.
+fn check_body(http: &HttpRequest, body: &[u8]) -> Result<(), DeniedHttpResponse> {
+    if !could_be_call(http, body) {
+        return Ok(());
+    }
+    if !is_complete(http, body) {
+        let detail = "Envoy did not send the complete body: enable with_request_body and disallow partial messages";
+        return Err(http_denial(400, detail));
+    }
+    if is_encoded(http) {
+        return Err(http_denial(415, "a JSON body must be UTF-8 and must not have a Content-Encoding"));
+    }
+    Ok(())
 }
 
-/// Returns `true` if a JSON body is compressed or uses a charset other than UTF-8. Such a body
-/// cannot be checked, because this adapter parses the raw bytes, whereas the upstream server would
-/// decode them first.
+/// Returns `true` for a POST that has an MCP header, or a body that is not declared to be something
+/// other than JSON. Lenient servers read a body without a type as JSON.
+///
+/// An empty body alone is not suspect, because a proxy for an ordinary API need not send bodies.
+fn could_be_call(http: &HttpRequest, body: &[u8]) -> bool {
+    let media_type = joined_header(http, "content-type");
+    let could_be_json = media_type.contains("json") || !media_type.contains('/');
+    let has_mcp_header = MCP_HEADERS.into_iter().any(|name| !joined_header(http, name).is_empty());
+    http.method == "POST" && (has_mcp_header || (could_be_json && !body.is_empty()))
+}
+
+/// Returns `true` if the proxy sent a body, and nothing indicates that it is truncated. Envoy marks
+/// a truncated body with a header, and agentgateway with a size of -1.
+fn is_complete(http: &HttpRequest, body: &[u8]) -> bool {
+    let is_marked_partial = joined_header(http, "x-envoy-auth-partial-body").contains("true") || http.size < 0;
+    let is_short = header(http, "content-length").parse::<usize>().is_ok_and(|length| body.len() < length);
+    !(body.is_empty() || is_marked_partial || is_short)
+}
+
+/// Returns `true` if a body is compressed or uses a charset other than UTF-8. Such a body cannot be
+/// checked, because this adapter parses the raw bytes, whereas the upstream server would decode
+/// them first.
 fn is_encoded(http: &HttpRequest) -> bool {
-    let media_type = content_type(http).replace(['"', ' ', '-'], "");
+    let media_type = joined_header(http, "content-type").replace(['"', ' ', '-'], "");
     let has_other_charset = media_type.split("charset").skip(1).any(|rest| !rest.starts_with("=utf8"));
-    media_type.contains("json") && (has_other_charset || !["", "identity"].contains(&header(http, "content-encoding")))
+    has_other_charset || !matches!(joined_header(http, "content-encoding").as_str(), "" | "identity")
 }
 
-fn content_type(http: &HttpRequest) -> String {
-    header(http, "content-type").to_ascii_lowercase()
+/// Returns all values of a header in lower case, joined with commas. If a client repeats a header,
+/// the upstream server may read any of its values.
+fn joined_header(http: &HttpRequest, name: &str) -> String {
+    header_values(http, name).join(",").to_ascii_lowercase()
 }
 
-/// Returns a header of the proxied request, or an empty string if it is absent. Depending on its
-/// `encode_raw_headers` setting, Envoy sends the headers in `headers` or in `header_map`.
+/// Returns the last value of a header, or an empty string if the header is absent.
 fn header<'a>(http: &'a HttpRequest, name: &str) -> &'a str {
-    let raw = || {
-        let mut raw_headers = http.header_map.iter().flat_map(|map| &map.headers);
-        let entry = raw_headers.rfind(|header| header.key.eq_ignore_ascii_case(name))?;
-        if entry.value.is_empty() { std::str::from_utf8(&entry.raw_value).ok() } else { Some(entry.value.as_str()) }
-    };
-    http.headers.get(name).map(String::as_str).or_else(raw).unwrap_or_default()
+    header_values(http, name).pop().unwrap_or_default()
+}
+
+/// Returns the values of a header of the proxied request. Depending on its `encode_raw_headers`
+/// setting, Envoy sends the headers in `headers` or in `header_map`.
+fn header_values<'a>(http: &'a HttpRequest, name: &str) -> Vec<&'a str> {
+    if let Some(value) = http.headers.get(name) {
+        return vec![value.as_str()];
+    }
+    let entries = http.header_map.iter().flat_map(|map| &map.headers);
+    let values = entries.filter(|entry| entry.key.eq_ignore_ascii_case(name)).map(|entry| {
+        if entry.value.is_empty() {
+            std::str::from_utf8(&entry.raw_value).unwrap_or_default()
+        } else {
+            entry.value.as_str()
+        }
+    });
+    values.collect()
 }
 
 /// Returns a setting from the Envoy route's `context_extensions`, or an empty string if it is

@@ -63,6 +63,8 @@ pub struct HttpRequest {
     pub path: String,
     #[prost(string, tag = "5")]
     pub host: String,
+    #[prost(int64, tag = "9")]
+    pub size: i64,
     #[prost(string, tag = "11")]
     pub body: String,
     #[prost(bytes = "vec", tag = "12")]
