@@ -211,13 +211,9 @@ fn estimate_cpu_time(route: &Route, request: &Parts, body: &Body) -> Option<Dura
 
 /// Redirects a request that submits actions, if data residency forbids this node to process the
 /// actions. This check uses only the caller's credential, so it can run before the body is read.
-///
-/// Envoy's authorization check is not redirected. Envoy would treat a redirect as an error, and it
-/// can be configured to allow the request after an error. Instead, the node reads the request and
-/// responds with a denial.
 fn check_residency(api: &Authorized, route: &Route) -> Result<(), Problem> {
     let has_actions = matches!(route.permission, Some(Permission::Decide | Permission::Assert));
-    if has_actions && route.name != "EnvoyCheck" { api.check_residency() } else { Ok(()) }
+    if has_actions { api.check_residency() } else { Ok(()) }
 }
 
 /// Calls [`read_body_and_handle`] with gzip decompression of the request and gzip compression of

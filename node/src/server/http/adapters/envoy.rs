@@ -8,6 +8,8 @@ mod check;
 mod limit;
 mod messages;
 
+pub use check::denial_reply;
+
 endpoints! {
     "adapters";
 

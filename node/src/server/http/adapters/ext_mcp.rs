@@ -16,9 +16,9 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonField, JsonFields};
 use nethical_protocol::request::to_json_object;
 
-use super::super::call::Call;
+use super::super::call::{Call, Reply};
 use super::super::endpoint::endpoints;
-use super::grpc::{Layout, STRUCT, string_field, timeout, unary};
+use super::grpc::{Layout, STRUCT, message_reply, string_field, timeout, unary};
 use super::mcp::{self, TOOL_CALL_METHOD};
 use super::proxied::{DEFAULT_AGENT, FlatAction};
 use super::ruling::{Capabilities, EnforcedDecision, Ruling, enforce};
@@ -162,18 +162,22 @@ async fn decide_action(call: &Call, flat_action: FlatAction<'_>) -> EnforcedDeci
     enforce(call, flat_action.to_item(call.caller_tenant()), timeout(&call.headers), &capabilities).await
 }
 
+/// Builds the denial of a message that was refused with an error.
+pub fn denial_reply(reason: String) -> Reply {
+    message_reply(&denial(PERMISSION_DENIED, reason))
+}
+
+fn denial(code: i32, reason: String) -> McpResult {
+    McpResult { error: Some(AuthorizationError { code, reason }), ..McpResult::default() }
+}
+
 /// Converts a ruling into the gRPC result. If the ruling redacts the action's arguments,
 /// `build_content` builds the new message content from the redacted arguments.
 fn to_mcp_result(
     enforced: EnforcedDecision,
     build_content: impl FnOnce(&str) -> Option<String>,
 ) -> Result<McpResult, Problem> {
-    let refuse = |code| {
-        Ok(McpResult {
-            error: Some(AuthorizationError { code, reason: enforced.text.clone() }),
-            ..McpResult::default()
-        })
-    };
+    let refuse = |code| Ok(denial(code, enforced.text.clone()));
     match &enforced.ruling {
         Ruling::Fault(problem) => Err(problem.clone()),
         Ruling::Go => Ok(McpResult { pass: Some(Pass {}), ..McpResult::default() }),

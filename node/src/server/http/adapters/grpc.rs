@@ -5,8 +5,9 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::{HeaderMap, Request};
+use axum::http::{HeaderMap, HeaderValue, Request};
 use bytes::{Buf, Bytes};
+use http_body_util::{BodyExt, Full};
 use parking_lot::Mutex;
 use prost::Message;
 use prost_types::Struct;
@@ -190,6 +191,20 @@ fn reserve_memory(call: &Call, bytes: usize) -> Result<Option<Permit>, Problem> 
     if bytes == 0 { Ok(None) } else { take().map(Some).ok_or_else(refuse) }
 }
 
+/// Builds a successful response outside [`unary`], for a call that may not have reached its method.
+pub fn message_reply(message: &impl Message) -> Reply {
+    // A message is preceded by a compression flag and its length.
+    let encoded = message.encode_to_vec();
+    let mut frame = vec![0_u8];
+    frame.extend_from_slice(&(encoded.len() as u32).to_be_bytes());
+    frame.extend_from_slice(&encoded);
+
+    let mut trailers = HeaderMap::new();
+    trailers.insert("grpc-status", HeaderValue::from_static("0"));
+    let body = BodyExt::with_trailers(Full::new(Bytes::from(frame)), std::future::ready(Some(Ok(trailers))));
+    Reply::text("application/grpc", Body::new(body))
+}
+
 /// Converts an error into a response with the equivalent gRPC status.
 pub fn error_reply(problem: &Problem) -> Reply {
     let code = match (problem.code, problem.code.class()) {
@@ -228,8 +243,6 @@ pub fn timeout(headers: &HeaderMap) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use axum::http::HeaderValue;
-
     use super::*;
 
     #[test]

@@ -59,6 +59,16 @@ pub async fn check_response(call: Call) -> HandlerResult {
     authorize(&call, "message", "answer").await
 }
 
+/// Builds the rejection of content that was refused with an error.
+pub fn denial_reply(reason: &str) -> HandlerResult {
+    Reply::json(&GuardrailResponse { action: GatewayAction::Reject { body: reason, status_code: 403, reason } })
+}
+
+#[derive(Serialize)]
+struct GuardrailResponse<'a> {
+    action: GatewayAction<'a>,
+}
+
 /// What the gateway must do with the content.
 #[derive(Serialize)]
 #[serde(untagged)]
@@ -71,10 +81,6 @@ enum GatewayAction<'a> {
 /// Decides the request's `body` as an action with this `kind` and `name`, and instructs the gateway
 /// to pass, mask or reject it.
 async fn authorize(call: &Call, kind: &str, name: &str) -> HandlerResult {
-    #[derive(Serialize)]
-    struct GuardrailResponse<'a> {
-        action: GatewayAction<'a>,
-    }
     #[derive(Deserialize)]
     struct Query {
         agent: Option<String>,

@@ -210,6 +210,34 @@ async fn grpc_clients_run_an_action_only_if_the_decision_allows_it() {
     }
 }
 
+/// A gateway that fails open would forward the request after an error.
+#[tokio::test]
+async fn input_that_cannot_be_decided_gets_a_denial_instead_of_an_error() {
+    let options = Options { body_bytes_max: 1_000, ..Options::default() };
+    let rig = rig_with(Scripted::with_decisions(vec![Err(Problem::new(Code::NoQuorum, "no leader"))]), options).await;
+    let deep = format!(r#"{{"name":"pay","arguments":{{"to":{}{}}}}}"#, "[".repeat(100), "]".repeat(100));
+    let large = format!(r#"{{"name":"{}"}}"#, "x".repeat(1_000));
+    let ask = async |method: &str, content: &str| {
+        let content = Some(content.as_bytes().to_vec());
+        let message = McpMessage { method: "tools/call".to_owned(), content, ..McpMessage::default() };
+        let outcome = call::<McpResult>(&rig, &format!("agentgateway.dev.ext_mcp.ExtMcp/{method}"), &message).await;
+        outcome.map(|outcome| outcome.error.is_some())
+    };
+
+    for content in [deep.as_str(), large.as_str(), r#"{"name":"pay","Name":"ls"}"#, "{"] {
+        assert_eq!(ask("CheckRequest", content).await, Ok(true), "{content}");
+        for path in ["/request", "/response"] {
+            let answer = rig.send("POST", path, &[], format!(r#"{{"body":{content}}}"#).as_bytes()).await;
+            assert_eq!((answer.status, &answer.json()["action"]["status_code"]), (200, &json!(403)), "{content}");
+        }
+    }
+    assert_eq!(ask("CheckResponse", &deep).await, Ok(true));
+    let answer = check(&rig, post(&large, &[])).await;
+    assert!(matches!(answer.http_response, Some(HttpResponse::DeniedResponse(_))), "{answer:?}");
+
+    assert_eq!(ask("CheckRequest", r#"{"name":"pay"}"#).await, Err("14".to_owned()), "an outage is still an error");
+}
+
 /// Returns a decision that has one obligation and a non-empty bundle digest.
 fn with_obligation(verdict: Verdict, id: &str) -> Decision {
     let mut found = Decision { obligations: vec![Obligation { id: id.into() }], ..with_verdict(verdict) };

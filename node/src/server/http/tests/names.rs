@@ -18,10 +18,11 @@ fn path(route: &str) -> String {
     parts.collect::<Vec<_>>().join("/")
 }
 
-/// Returns the routes that report errors in this API's own format. Coding agent hooks are excluded,
-/// because they use each agent's format and accept unknown fields for forward compatibility.
+/// Returns the routes that report errors in this API's own format. Coding agent hooks and the
+/// guardrail webhook are excluded, because they respond with a denial in their client's format.
 fn own_routes() -> impl Iterator<Item = Route> {
-    routes::all().into_iter().filter(|route| !route.path.starts_with("/hooks/"))
+    let is_excluded = |path: &str| path.starts_with("/hooks/") || matches!(path, "/request" | "/response");
+    routes::all().into_iter().filter(move |route| !is_excluded(route.path))
 }
 
 #[tokio::test]

@@ -7,14 +7,14 @@
 use prost_types::value::Kind;
 use tonic::Code as GrpcCode;
 
-use nethical_protocol::error::{Class, Code, Problem};
+use nethical_protocol::error::{Code, Problem};
 
-use super::super::super::call::{Call, retry_after_s};
-use super::super::grpc::{FLAT, Layout, STRUCT, string_field, timeout};
-use super::super::mcp;
+use super::super::super::call::{Call, Reply, retry_after_s};
+use super::super::grpc::{FLAT, Layout, STRUCT, message_reply, string_field, timeout};
 use super::super::normalize::host_name;
 use super::super::proxied::{DEFAULT_AGENT, FlatAction, ProxiedRequest};
 use super::super::ruling::{EnforcedDecision, Ruling};
+use super::super::{mcp, must_deny};
 use super::messages::{
     AttributeContext, CheckRequest, CheckResponse, DeniedHttpResponse, HeaderValue, HeaderValueOption, HttpRequest,
     HttpResponse, HttpStatus, OVERWRITE_IF_EXISTS_OR_ADD, OkHttpResponse, Status,
@@ -194,9 +194,7 @@ fn check_response(enforced: &EnforcedDecision, tool: Option<&mcp::McpCall<'_>>) 
             let ok = OkHttpResponse { headers: vec![decision_header] };
             return respond(GrpcCode::Ok, String::new(), HttpResponse::Ok(ok));
         }
-        // Deny instead of returning an error. Envoy can be configured to allow a request when the
-        // check fails, and a client could exploit that by provoking one of these errors.
-        Ruling::Fault(problem) if matches!(problem.code.class(), Class::Refused | Class::Redirect) => None,
+        Ruling::Fault(problem) if must_deny(problem) => None,
         Ruling::Fault(problem) => return error_response(problem),
         Ruling::No { retry_after_ms } => *retry_after_ms,
         // Deny, because this protocol can neither replace the request body nor wait for an
@@ -218,6 +216,11 @@ fn check_response(enforced: &EnforcedDecision, tool: Option<&mcp::McpCall<'_>>) 
         response,
         if retry_after_ms.is_some() { GrpcCode::ResourceExhausted } else { GrpcCode::PermissionDenied },
     )
+}
+
+/// Builds the denial of a request that was refused with an error.
+pub fn denial_reply(text: &str) -> Reply {
+    message_reply(&denied_response(http_denial(403, text), GrpcCode::PermissionDenied))
 }
 
 /// Builds the error response for a request that could not be decided. Envoy then refuses the
