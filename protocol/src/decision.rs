@@ -226,9 +226,10 @@ pub struct QuotaState {
     pub cap: u64,
     /// Units that the agent may still use now.
     pub remaining: u64,
-    /// Seconds until the full amount is available again, rounded up. The value 18446744074 means
-    /// that the limit never resets.
-    pub reset_s: u64,
+    /// Seconds until the full amount is available again, rounded up. It is absent if waiting does not
+    /// restore the amount, as for a lifetime budget or a concurrency limit that is in use.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reset_s: Option<u64>,
     /// Whether several partitions share the limit. If so, `remaining` may not include recent usage
     /// in other partitions.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -242,8 +243,10 @@ pub struct QuotaState {
     pub mode: LimitMode,
 }
 
-/// Value of `reset_s` for a limit that never resets.
-pub const RESET_NEVER_S: u64 = u64::MAX.div_ceil(1_000_000_000);
+/// Converts the ledger's time until a reset, in which `u64::MAX` means never, to a `reset_s` field.
+pub fn to_reset_s(reset_ns: u64) -> Option<u64> {
+    (reset_ns != u64::MAX).then_some(reset_ns.div_ceil(1_000_000_000))
+}
 
 /// A reservation of the action's costs. It lasts until the client reports the outcome to
 /// `/v1/decisions/{decision_id}/outcome`, or until it expires.

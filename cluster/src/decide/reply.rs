@@ -21,7 +21,7 @@ use nethical_protocol::control::{KeyPart, LimitKind};
 use nethical_protocol::decision::dry_run::DryRunResult;
 use nethical_protocol::decision::{
     AgentStatus, AgentSummary, ApprovalRef, AuditPosition, Decision, LimitMode, Obligation, Observed, QuotaState,
-    Reason, Reservation, Revision, Risk, RiskFactor, SettledQuota, Settlement, Verdict,
+    Reason, Reservation, Revision, Risk, RiskFactor, SettledQuota, Settlement, Verdict, to_reset_s,
 };
 use nethical_protocol::detector::DetectorFailure;
 use nethical_protocol::error::{Code, Problem};
@@ -495,7 +495,7 @@ fn quota_state(view: &ControlView, quota: &nethical_audit::leaf::QuotaLeaf) -> Q
         unit: spec.map_or_else(|| "units".to_owned(), |spec| spec.unit.clone()),
         cap: quota.cap,
         remaining: quota.remaining,
-        reset_s: quota.reset_ns.div_ceil(1_000_000_000),
+        reset_s: to_reset_s(quota.reset_ns),
         shared: spec.is_some_and(|spec| view.is_shared(spec)),
         violated: quota.flags & 1 == 1,
         mode: LimitMode::ALL[usize::from(quota.flags >> 1).min(2)],
@@ -512,6 +512,16 @@ mod tests {
         let decision = DecisionLeaf { reasons: vec![(reason::APPROVAL_PENDING, 5)], ..DecisionLeaf::default() };
         let shared = approval_ref(log, 9, &decision).expect("an approval");
         assert_eq!((shared.id.to_string().as_str(), shared.state.as_str()), ("2.1.5", "pending"));
+    }
+
+    #[test]
+    fn a_limit_that_time_does_not_reset_has_no_reset_time() {
+        let reset_s = |reset_ns: u64| {
+            let leaf = nethical_audit::leaf::QuotaLeaf { limit: 1, cap: 2, remaining: 1, reset_ns, flags: 0 };
+            serde_json::json!(quota_state(&ControlView::default(), &leaf)).get("reset_s").cloned()
+        };
+        assert_eq!(reset_s(1), Some(serde_json::json!(1)));
+        assert_eq!(reset_s(u64::MAX), None);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use itertools::Itertools;
 use nethical_protocol::action::money;
 use nethical_protocol::api::{EntryQuery, GetLimitUsage, LimitUsage, ListLimits, RemoveLimit, TenantQuery, UsageQuery};
 use nethical_protocol::control::{CalendarWindow, KeyPart, LimitKind, LimitSpec, Overrun, PLANS};
-use nethical_protocol::decision::{LimitMode, RESET_NEVER_S};
+use nethical_protocol::decision::LimitMode;
 use nethical_protocol::time;
 
 use crate::audit::query::warn_of_unknown_names;
@@ -364,9 +364,9 @@ fn print_usage(usage: &[LimitUsage], format: Format) -> anyhow::Result<()> {
             format_amount(entry.reserved),
             format_amount(entry.remaining),
             match entry.reset_s {
-                RESET_NEVER_S => "never".to_owned(),
-                0 => "-".to_owned(),
-                reset_s => time::format_duration(reset_s),
+                None => "never".to_owned(),
+                Some(0) => "-".to_owned(),
+                Some(reset_s) => time::format_duration(reset_s),
             },
             entry.state.map_or("-", |state| state.as_str())
         ]

@@ -246,7 +246,7 @@ pub(crate) fn over_quota() -> Decision {
         unit: "requests".into(),
         cap: 60,
         remaining,
-        reset_s: 55,
+        reset_s: Some(55),
         shared: false,
         violated,
         mode: LimitMode::Enforce,

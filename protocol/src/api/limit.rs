@@ -123,8 +123,10 @@ pub struct LimitUsage {
     pub more: bool,
     /// Units that the agent may still use, across all partitions.
     pub remaining: u64,
-    /// Seconds until the full amount is available again, rounded up.
-    pub reset_s: u64,
+    /// Seconds until the full amount is available again, rounded up. It is absent if waiting does not
+    /// restore the amount, as for a lifetime budget or a concurrency limit that is in use.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reset_s: Option<u64>,
     /// Units that may or may not have been used, because they were allocated to partitions that do
     /// not respond.
     #[serde(default, skip_serializing_if = "is_default")]

@@ -143,7 +143,7 @@ fn empty_usage(spec: &LimitSpec) -> LimitUsage {
         reserved: 0,
         more: false,
         remaining,
-        reset_s: 0,
+        reset_s: Some(0),
         unconfirmed: 0,
         missing_partitions: Vec::new(),
         key: BTreeMap::new(),

@@ -25,6 +25,7 @@ use nethical_ledger::quota::total_usage::{LimitUsageV1, TotalUsageV1};
 use nethical_protocol::action::Action;
 use nethical_protocol::api::{LimitUsage, UsageQuery};
 use nethical_protocol::control::{KeyPart, LimitKind, LimitSpec};
+use nethical_protocol::decision::to_reset_s;
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{DecisionId, GroupId, LimitNumber, LogId, NodeId};
 use nethical_protocol::limits::MESSAGE_PAGE_BYTES_MAX;
@@ -121,7 +122,7 @@ fn usage_report(counter: &LimitUsageV1, spec: &LimitSpec, totals: &LeaseTotals, 
         reserved: reserved.min(used),
         more: false,
         remaining: cap.saturating_sub(used).saturating_sub(unknown),
-        reset_s: reset_ns.div_ceil(1_000_000_000),
+        reset_s: to_reset_s(reset_ns),
         unconfirmed: unknown,
         missing_partitions: if counter.lease.is_some() { unresponsive.to_vec() } else { Vec::new() },
         key: BTreeMap::new(),

@@ -159,7 +159,8 @@ async fn check_budget_counter(
         // Duplicates of this notice are suppressed until the budget's window resets.
         // `usage.reset_s` is rounded up to whole seconds, so subtract one second. Otherwise, the
         // suppression could extend into the next window.
-        let reset_ns = counter.reset_ns.max(usage.reset_s.saturating_sub(1).saturating_mul(1_000_000_000));
+        let total_reset_s = usage.reset_s.unwrap_or(u64::MAX).saturating_sub(1);
+        let reset_ns = counter.reset_ns.max(total_reset_s.saturating_mul(1_000_000_000));
         let quiet_ns = if kind == NoticeKind::LimitDenied { DENIAL_QUIET_NS } else { reset_ns };
         let until_ns = now_ns.saturating_add(quiet_ns);
         let agent = (subject.actor.slot, subject.actor.agent);

@@ -213,7 +213,7 @@ function Meter({ limit, counter, recent }: Row & { recent?: Schemas["StatsView"]
         <strong>{Math.floor(100 * share)}%</strong> · {format(counter.spent)} spent
         {counter.reserved > 0 && `, ${format(counter.reserved)} reserved`}
         {!!counter.unconfirmed && `, ${format(counter.unconfirmed)} unconfirmed`}
-        {counter.reset_s > 0 && ` · resets in ${duration(counter.reset_s)}`}
+        {!!counter.reset_s && ` · resets in ${duration(counter.reset_s)}`}
       </small>
       {counter.state === "exhausted" ? <Badge tone="bad">exhausted</Badge> : !!left && <Forecast left={left} />}
     </>

@@ -36,7 +36,7 @@ function windowLength({ limit, reset_s }: Schemas["LimitUsage"]): number | undef
   if (limit.kind !== "calendar") return undefined;
   if (limit.window !== "month") return limit.window === "day" ? DAY_S : 7 * DAY_S;
   // Two days before the reset is within the budget's month in every time zone.
-  const inside = new Date(Date.now() + (reset_s - 2 * DAY_S) * 1_000);
+  const inside = new Date(Date.now() + ((reset_s ?? 0) - 2 * DAY_S) * 1_000);
   return new Date(Date.UTC(inside.getUTCFullYear(), inside.getUTCMonth() + 1, 0)).getUTCDate() * DAY_S;
 }
 
@@ -47,7 +47,8 @@ function windowLength({ limit, reset_s }: Schemas["LimitUsage"]): number | undef
  * `recent` is grouped by agent, and cannot give the rate of a user, session, tool or cohort.
  */
 export function timeLeft(counter: Schemas["LimitUsage"], recent: Stats | undefined): number | undefined {
-  const { limit, key, spent, remaining, reset_s } = counter;
+  const { limit, key, spent, remaining } = counter;
+  const reset_s = counter.reset_s ?? 0;
   const length = windowLength(counter);
   if ((!length && limit.kind !== "lifetime") || counter.missing_partitions?.length) return undefined;
 

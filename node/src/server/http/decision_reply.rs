@@ -9,9 +9,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use nethical_protocol::decision::dry_run::{DryRunAnswer, DryRunResult};
-use nethical_protocol::decision::{
-    AgentStatus, Decision, ItemAnswer, LimitMode, QuotaState, RESET_NEVER_S, Reason, Verdict,
-};
+use nethical_protocol::decision::{AgentStatus, Decision, ItemAnswer, LimitMode, QuotaState, Reason, Verdict};
 use nethical_protocol::error::Class;
 
 use super::call::{HandlerResult, Reply, retry_after_s};
@@ -207,12 +205,11 @@ fn with_quota_headers(mut reply: Reply, fields: VerdictFields<'_>) -> Reply {
 /// For an exceeded limit, `t` is capped at the `Retry-After` value, because the IETF draft gives
 /// that header precedence.
 fn rate_limit_item(quota: &QuotaState, wait_s: Option<u64>) -> String {
-    let reset_s =
-        if quota.violated { wait_s.map_or(quota.reset_s, |wait_s| wait_s.min(quota.reset_s)) } else { quota.reset_s };
+    let reset_s = quota.reset_s.into_iter().chain(wait_s.filter(|_| quota.violated)).min();
     let item = format!("{};r={}", structured_field_string(&quota.limit), quota.remaining.min(FIELD_INTEGER_MAX));
     match reset_s {
-        RESET_NEVER_S => item,
-        reset_s => format!("{item};t={}", reset_s.min(FIELD_INTEGER_MAX)),
+        None => item,
+        Some(reset_s) => format!("{item};t={}", reset_s.min(FIELD_INTEGER_MAX)),
     }
 }
 
@@ -305,7 +302,7 @@ mod tests {
         let quota = &over_quota().quota;
         assert_eq!(rate_limit_item(&quota[0], Some(2)), r#""per-minute";r=0;t=2"#);
         assert_eq!(rate_limit_item(&quota[1], Some(2)), r#""daily";r=12;t=55"#);
-        let lasting = QuotaState { reset_s: RESET_NEVER_S, ..quota[1].clone() };
+        let lasting = QuotaState { reset_s: None, ..quota[1].clone() };
         assert_eq!(rate_limit_item(&lasting, None), r#""daily";r=12"#);
         assert_eq!(rate_limit_policy_item(&quota[0]), r#""per-minute";q=60;qu="requests""#);
         let tokens = QuotaState { unit: "tokens.input".into(), cap: u64::MAX, ..quota[0].clone() };

@@ -16,7 +16,7 @@ use prost_types::Duration;
 use tokio::task::JoinHandle;
 
 use nethical_protocol::action::{Action, Cost};
-use nethical_protocol::decision::{ItemAnswer, QuotaState, RESET_NEVER_S};
+use nethical_protocol::decision::{ItemAnswer, QuotaState};
 use nethical_protocol::error::{Code, Problem};
 
 use super::super::super::call::{Call, retry_after_s};
@@ -222,8 +222,7 @@ fn tightest_limit(answer: &ItemAnswer) -> Option<QuotaState> {
 fn descriptor_status(code: i32, limit: Option<QuotaState>) -> DescriptorStatus {
     let saturate = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
     let Some(limit) = limit else { return DescriptorStatus { code, ..DescriptorStatus::default() } };
-    let reset =
-        (limit.reset_s != RESET_NEVER_S).then_some(Duration { seconds: i64::from(saturate(limit.reset_s)), nanos: 0 });
+    let reset = limit.reset_s.map(|reset_s| Duration { seconds: i64::from(saturate(reset_s)), nanos: 0 });
     DescriptorStatus {
         code,
         limit_remaining: saturate(limit.remaining),
