@@ -24,7 +24,7 @@ from .fail_open import FailOpen
 from .node import Reply
 from .permit import Permit
 from .profile import connection
-from .request import Options, action, announced, new_id, plain, result_context
+from .request import Options, action, announced, new_id, plain, result_context, with_ttl
 from .scope import Facts, Scope, User, current, entered, failing_closed, with_facts
 from .tool import governed
 
@@ -189,6 +189,8 @@ class Nethical:
         scope = current().for_action(options)
         if session := options.get("session") or self._session(scope):
             merged["session"] = session
+        if cost := options.get("cost"):
+            merged["cost"] = with_ttl(cost, self.ttl_s)
         request = self._scoped(scope, action(self.tenant, name, args, **merged))
         self.guarded_tools.warn_of_unknown(scope.listed, name)
         return self._decided("/v1/decisions", request | {"options": {"deadline_ms": self._node_wait_ms}})

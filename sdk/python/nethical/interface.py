@@ -45,7 +45,6 @@ class Client(Protocol):
 
     agent: str | None
     approval_wait: float
-    ttl_s: int
     costs_refused: threading.Event
     guarded_tools: GuardedTools
 

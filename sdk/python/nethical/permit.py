@@ -26,7 +26,7 @@ class Permit:
 
     def __init__(self, client: Client, name: str, args: Mapping[str, Any] | None, options: Options) -> None:
         self._client, self._name, self._args = client, name, args
-        self._options: Options = {**options, "cost": _with_place(options.get("cost") or {}, client.ttl_s)}
+        self._options: Options = {**options, "cost": {"in_flight": reserve(1), **(options.get("cost") or {})}}
         self._used: Mapping[str, float] | None = {}
         self._scope = ExitStack()
         self.decision: Decision
@@ -80,9 +80,3 @@ class Permit:
         """Settle an action after `start`. The settlement completes even if the task is cancelled."""
         if self.decision.is_reserved:
             await asyncio.shield(self._client.aio.run(self._settle))
-
-
-def _with_place(cost: Mapping[str, Any], ttl_s: int) -> dict[str, Any]:
-    """Add a reservation for concurrency limits, with the same TTL as the action's other reserved costs."""
-    given = (amount.get("ttl_s", ttl_s) for amount in cost.values() if isinstance(amount, Mapping))
-    return {"in_flight": reserve(1, next(given, ttl_s)), **cost}

@@ -57,9 +57,16 @@ _CALL_BYTES_MAX = 16_384
 _NAMES = {"agent": "agent_id"}
 
 
-def reserve(amount: float, ttl_s: int = 60) -> dict[str, float]:
-    """Reserve a cost that is known only after the action has run. The reservation expires after `ttl_s` seconds."""
-    return {"reserve": amount, "ttl_s": ttl_s}
+def reserve(amount: float, ttl_s: int | None = None) -> dict[str, float]:
+    """Reserve a cost that is known only after the action has run. `ttl_s` overrides the client's setting."""
+    return {"reserve": amount} if ttl_s is None else {"reserve": amount, "ttl_s": ttl_s}
+
+
+def with_ttl(cost: Mapping[str, Any], default_s: int) -> dict[str, Any]:
+    """Complete reserved costs that have no TTL. An action's costs expire together, so one cost's TTL applies to all."""
+    reserved = {unit: amount for unit, amount in cost.items() if isinstance(amount, Mapping)}
+    ttl_s = next((amount["ttl_s"] for amount in reserved.values() if "ttl_s" in amount), default_s)
+    return {**cost, **{unit: {"ttl_s": ttl_s, **amount} for unit, amount in reserved.items()}}
 
 
 def action(tenant: str | None, name: str, args: Mapping[str, Any] | None, **options: Unpack[Options]) -> dict[str, Any]:

@@ -84,7 +84,7 @@ class ModelCall:
         client, args = self._client, self._estimate.args
         if not client.costs_refused.is_set():
             amounts = {"tokens.input": self._estimate.input, "tokens.output": self._estimate.output, "in_flight": 1}
-            cost = {unit: reserve(amount, client.ttl_s) for unit, amount in amounts.items()}
+            cost = {unit: reserve(amount) for unit, amount in amounts.items()}
             try:
                 return client.authorize(self.model, args, kind="model_call", cost=cost)
             except Refused as refused:

@@ -64,7 +64,19 @@ def test_reserved_costs_are_always_settled() -> None:
             _ = 1 / 0
     outcomes = [request for path, request in node.asked if path == "/v1/decisions/4.1.7/outcome"]
     assert outcomes == [{"used": {"tokens": 812}}, {"release": True}, {"used": {}}]
-    assert node.requests[0]["cost"] == {"tokens": {"reserve": 4000, "ttl_s": 60}, "in_flight": reserve(1, 60)}
+
+
+def test_reservations_have_the_clients_ttl_unless_a_cost_sets_one() -> None:
+    with FakeNode(allows) as node:
+        guard = node.guard(ttl_s=3600)
+        guard.tool(cost={"credits": reserve(9), "usd": 1})(lambda: None)()
+        guard.decide("render", cost={"credits": reserve(9)})
+        guard.tool(cost={"credits": reserve(9), "usd": reserve(1, 5)})(lambda: None)()
+    assert [request["cost"] for request in node.requests] == [
+        {"credits": {"reserve": 9, "ttl_s": 3600}, "usd": 1, "in_flight": reserve(1, 3600)},
+        {"credits": reserve(9, 3600)},
+        {"credits": reserve(9, 5), "usd": reserve(1, 5), "in_flight": reserve(1, 5)},
+    ]
 
 
 def test_an_approved_action_is_submitted_again(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,7 +8,7 @@ import { FailOpen } from "./fail-open.js";
 import { guardGenerator, isGenerator, type RunningCall, type ToolResult } from "./generator.js";
 import { connection, type Connection } from "./profile.js";
 import { action, announced, checkName, isData, newId, plain, replaced, reserve, resultContext } from "./request.js";
-import type { Call, Options } from "./request.js";
+import { withTtl, type Call, type Options } from "./request.js";
 import { childScope, currentScope, failingClosed, inScope, nested, withScope, type Scope } from "./scope.js";
 import { GuardedTools, toolNames } from "./task.js";
 
@@ -168,6 +168,7 @@ export class Nethical {
    */
   async authorize(name: string, args: object = {}, options: Options = {}): Promise<Decision> {
     const request = action(this.#tenant, name, args, { ...options, agent: options.agent ?? this.agent });
+    if (options.cost) request.cost = withTtl(options.cost, this.ttlSeconds);
     // The node's deadline is 90% of the attempt timeout, so that it responds before the client tries another node.
     request.options = { deadline_ms: Math.max(1, Math.floor(this.#cluster.attemptMs * 0.9)) };
     const decision = await this.#decided("/v1/decisions", await this.#scoped(request));
@@ -231,9 +232,7 @@ export class Nethical {
 
   /** Like `authorize`, but also counts the action against concurrency limits until `finish` is called. */
   async start(name: string, args: object, options: Options = {}): Promise<Decision> {
-    // All reserved costs of an action expire together.
-    const given = Object.values(options.cost ?? {}).find((amount) => typeof amount === "object");
-    const cost = { in_flight: reserve(1, given?.ttl_s ?? this.ttlSeconds), ...options.cost };
+    const cost = { in_flight: reserve(1), ...options.cost };
     return this.authorize(name, args, { ...options, cost });
   }
 

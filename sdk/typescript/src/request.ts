@@ -14,6 +14,12 @@ export const KINDS = [
   "observation",
 ] as const;
 
+/** A cost that is settled after the action has run. */
+export interface Reserved {
+  reserve: number;
+  ttl_s?: number;
+}
+
 /** Optional attributes of an action, in addition to its name and arguments. */
 export interface Options {
   /** The kind of action. Defaults to `tool_call`. */
@@ -25,7 +31,7 @@ export interface Options {
   /** The type and id of the resource that the action operates on, such as `["mcp_tool", "travel/book"]`. */
   resource?: [type: string, id: string] | undefined;
   /** The cost per unit. The cluster rounds fractions up. Use `reserve` for an amount that is settled later. */
-  cost?: Record<string, number | { reserve: number; ttl_s: number }> | undefined;
+  cost?: Record<string, number | Reserved> | undefined;
   /** Additional attributes that policies can read. */
   context?: Json | undefined;
   /** A label for a group of agents, which limits and holds can target. */
@@ -57,9 +63,16 @@ const MEMBERS: { [Name in keyof Required<Options>]: string } = {
 /** Maximum size of the tool call arguments that are sent along with a result. Larger arguments are omitted. */
 const CALL_BYTES_MAX = 16_384;
 
-/** Reserves a cost that is known only after the action has run. The reservation expires after `ttlSeconds`. */
-export function reserve(amount: number, ttlSeconds = 60): { reserve: number; ttl_s: number } {
-  return { reserve: amount, ttl_s: ttlSeconds };
+/** Reserves a cost that is known only after the action has run. `ttlSeconds` overrides the client's setting. */
+export function reserve(amount: number, ttlSeconds?: number): Reserved {
+  return ttlSeconds === undefined ? { reserve: amount } : { reserve: amount, ttl_s: ttlSeconds };
+}
+
+/** Completes reserved costs that have no TTL. An action's costs expire together, so one cost's TTL applies to all. */
+export function withTtl(cost: Record<string, number | Reserved>, defaultSeconds: number): Json {
+  const reserved = Object.entries(cost).filter((entry): entry is [string, Reserved] => isObject(entry[1]));
+  const ttl = reserved.find(([, amount]) => amount.ttl_s !== undefined)?.[1].ttl_s ?? defaultSeconds;
+  return { ...cost, ...Object.fromEntries(reserved.map(([unit, amount]) => [unit, { ttl_s: ttl, ...amount }])) };
 }
 
 /** Builds the request for an action. Throws `Misconfigured` for input that no node would accept. */

@@ -154,8 +154,7 @@ export class ModelCall {
 
 async function authorize(guard: Nethical, model: string, { input, output, args }: Estimate): Promise<Decision> {
   if (!guard.shared.areCostsRefused) {
-    const reserved = (amount: number) => reserve(amount, guard.ttlSeconds);
-    const cost = { "tokens.input": reserved(input), "tokens.output": reserved(output), in_flight: reserved(1) };
+    const cost = { "tokens.input": reserve(input), "tokens.output": reserve(output), in_flight: reserve(1) };
     try {
       return await guard.authorize(model, args, { kind: "model_call", cost });
     } catch (error) {

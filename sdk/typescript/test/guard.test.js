@@ -55,6 +55,22 @@ test("reserved costs are always settled", async (t) => {
   assert.deepEqual(outcomes, [{ used: { tokens: 812 } }, { release: true }, { used: {} }]);
 });
 
+test("reservations have the client's TTL unless a cost sets one", async (t) => {
+  const node = await fakeNode(t, allows);
+  const guard = node.guard({ ttlSeconds: 3600 });
+  await guard.start("render", {}, { cost: { credits: reserve(9), usd: 1 } });
+  await guard.authorize("render", {}, { cost: { credits: reserve(9) } });
+  await guard.start("render", {}, { cost: { credits: reserve(9), usd: reserve(1, 5) } });
+  assert.deepEqual(
+    node.requests.map(({ cost }) => cost),
+    [
+      { credits: { reserve: 9, ttl_s: 3600 }, usd: 1, in_flight: reserve(1, 3600) },
+      { credits: reserve(9, 3600) },
+      { credits: reserve(9, 5), usd: reserve(1, 5), in_flight: reserve(1, 5) },
+    ],
+  );
+});
+
 test("an approved action is submitted again", async (t) => {
   const settings = { approvalWaitMs: 5_000, pollMs: 1 };
   const node = await fakeNode(t, escalates, waits, allows);
