@@ -22,7 +22,7 @@ from .decision import Decision, Denied, Unreadable, is_still_pending, read, repe
 from .errors import Misconfigured, NethicalError, Refused, ToolFailed, Unavailable, Withheld
 from .fail_open import FailOpen
 from .node import Reply
-from .permit import Permit
+from .permit import Permit, settle_or_log
 from .profile import connection
 from .request import Options, action, announced, new_id, plain, result_context, with_ttl
 from .scope import Facts, Scope, User, current, entered, failing_closed, with_facts
@@ -383,6 +383,10 @@ class Nethical:
     def _decided(self, path: str, request: Mapping[str, Any]) -> Decision:
         decision = self._fail_open.decide(path, request, self._ask) if self._fail_open else self._ask(path, request)
         tracing.note(decision)
+        if decision.is_reserved and not decision.allowed:
+            # The cluster allowed the action, but this program cannot meet its conditions, so it will not run.
+            settle_or_log(self, decision, None)
+            return dataclasses.replace(decision, is_reserved=False)
         return decision
 
     def _ask(self, path: str, request: Mapping[str, Any]) -> Decision:

@@ -54,13 +54,7 @@ class Permit:
         self._settle()
 
     def _settle(self) -> None:
-        if not self.decision.is_reserved:
-            return
-        try:
-            self._client.settle(self.decision, self._used)
-        except NethicalError as failure:
-            # The failure is only logged, so that the action's result is not lost.
-            _LOG.error("failed to settle decision %s with usage %s: %s", self.decision.decision_id, self._used, failure)
+        settle_or_log(self._client, self.decision, self._used)
 
     async def __aenter__(self) -> Permit:
         await self.start()
@@ -80,3 +74,13 @@ class Permit:
         """Settle an action after `start`. The settlement completes even if the task is cancelled."""
         if self.decision.is_reserved:
             await asyncio.shield(self._client.aio.run(self._settle))
+
+
+def settle_or_log(client: Client, decision: Decision, used: Mapping[str, float] | None) -> None:
+    """Settle a reservation, if any. A failure is only logged, so that it does not replace the caller's result."""
+    if not decision.is_reserved:
+        return
+    try:
+        client.settle(decision, used)
+    except NethicalError as failure:
+        _LOG.error("failed to settle decision %s with usage %s: %s", decision.decision_id, used, failure)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import inspect
-from collections.abc import AsyncGenerator, Callable, Generator, Iterator, Mapping
+from collections.abc import AsyncGenerator, Callable, Generator, Iterator
 from contextlib import AsyncExitStack, ExitStack, aclosing, closing, contextmanager
 from typing import Any, TypeVar
 
@@ -41,7 +41,7 @@ def governed(
             call = shape.call(args, named)
             async with Permit(client, own_name, call.shown, options) as permit:
                 try:
-                    result = await function(*call.bound_with(permit.args).args, **call.bound.kwargs)
+                    result = await function(*call.bound_with(permit).args, **call.bound.kwargs)
                 except Exception as error:
                     if observe:
                         await client.aio.check_error(own_name, error, session, args=permit.args)
@@ -55,7 +55,7 @@ def governed(
             call = shape.call(args, named)
             with Permit(client, own_name, call.shown, options) as permit:
                 try:
-                    result = function(*call.bound_with(permit.args).args, **call.bound.kwargs)
+                    result = function(*call.bound_with(permit).args, **call.bound.kwargs)
                 except Exception as error:
                     if observe:
                         client.check_error(own_name, error, session, args=permit.args)
@@ -97,12 +97,14 @@ class Call:
         self._given: dict[str, Any] = {**rest, **given}
         self.shown = {name: plain(value, name) for name, value in self._given.items()}
 
-    def bound_with(self, args: Mapping[str, Any]) -> inspect.BoundArguments:
+    def bound_with(self, permit: Permit) -> inspect.BoundArguments:
         """Replace the call's arguments with the possibly redacted ones that the decision allows."""
+        args = permit.args
         for name in self.shown.keys() | args.keys():
             if name in args and name in self.shown and args[name] == self.shown[name]:
                 continue
             if name not in args or name not in self.shown or self._given[name] != self.shown[name]:
+                permit.unused()
                 raise Misconfigured(f"the policy changed argument {name!r}, but it cannot be replaced: pass JSON data")
             rest = self.bound.arguments.get(self._rest, {}) if self._rest else {}
             (rest if name in rest else self.bound.arguments)[name] = args[name]
@@ -178,7 +180,7 @@ class GeneratorCall:
                 await cleanup.aclose()
 
     def _invoke(self, function: Callable[..., Any]) -> Any:
-        bound = self._call.bound_with(self._permit.args)
+        bound = self._call.bound_with(self._permit)
         return function(*bound.args, **bound.kwargs)
 
     @contextmanager

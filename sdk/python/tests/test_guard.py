@@ -79,6 +79,28 @@ def test_reservations_have_the_clients_ttl_unless_a_cost_sets_one() -> None:
     ]
 
 
+def test_a_reservation_is_released_if_the_sdk_denies_the_action(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("nethical.backoff._POLL", 0.001)
+    boxed = answers(verdict="restrict", obligations=[{"id": "sandbox"}], reservation={"expires_at_ns": 1})
+    with FakeNode(boxed, settled) as node:
+        decision = node.guard().decide("run", cost={"credits": reserve(30)})
+    assert node.outcomes == [None] and not decision.is_reserved
+
+    with FakeNode(escalates, allows, boxed, settled) as node, pytest.raises(Denied, match="unmet obligation"):
+        node.guard(approval_wait=5).tool(lambda: None)()
+    assert node.outcomes == [None]
+
+    with FakeNode(boxed, problem("forbidden", "refused", 403)) as node, pytest.raises(Denied, match="unmet obligation"):
+        node.guard().tool(lambda: None)()
+
+
+def test_a_reservation_is_released_if_an_argument_cannot_be_redacted() -> None:
+    hides = answers(transform={"path": "args", "value": {"to": "***"}}, reservation={"expires_at_ns": 1})
+    with FakeNode(hides, settled) as node, pytest.raises(Misconfigured, match="cannot be replaced"):
+        node.guard().tool(lambda to: to)(datetime.date(2026, 12, 1))
+    assert node.outcomes == [None]
+
+
 def test_an_approved_action_is_submitted_again(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("nethical.backoff._POLL", 0.001)
     with FakeNode(escalates, waits, allows) as node:

@@ -216,10 +216,11 @@ export class Nethical {
     code: (permit: Permit<A>) => R | Promise<R>,
   ): Promise<R> {
     const decision = await this.start(name, args, options);
+    const allowed = await this.#allowedArgs(args, decision);
     let used: Record<string, number> | undefined = {};
     try {
       const permit: Permit<A> = {
-        args: replaced(args, decision.request.args, decision.args),
+        args: allowed,
         decision,
         used: (amounts) => void (used = amounts),
         unused: () => void (used = undefined),
@@ -230,13 +231,23 @@ export class Nethical {
     }
   }
 
+  /** Returns the arguments to run an action with. Releases its reservation if they cannot be redacted. */
+  async #allowedArgs<A extends object>(args: A, decision: Decision): Promise<A> {
+    try {
+      return replaced(args, decision.request.args, decision.args);
+    } catch (error) {
+      await this.finish(decision, undefined);
+      throw error;
+    }
+  }
+
   /** Like `authorize`, but also counts the action against concurrency limits until `finish` is called. */
   async start(name: string, args: object, options: Options = {}): Promise<Decision> {
     const cost = { in_flight: reserve(1), ...options.cost };
     return this.authorize(name, args, { ...options, cost });
   }
 
-  /** Settles the reservation, if any. The action has already run, so a failure is logged instead of thrown. */
+  /** Settles the reservation, if any. A failure is only logged, so that it does not replace the caller's result. */
   async finish(decision: Decision, used: Record<string, number> | undefined): Promise<void> {
     if (!decision.isReserved) return;
     await this.settle(decision, used).catch((error: unknown) => {
@@ -259,7 +270,7 @@ export class Nethical {
     const guarded = async (args: A) => {
       const scope = currentScope();
       const decision = await this.start(name, args, options);
-      let allowed = args;
+      const allowed = await this.#allowedArgs(args, decision);
       const call: RunningCall = {
         attempt: async <T>(step: () => T | Promise<T>): Promise<T> => {
           try {
@@ -276,7 +287,6 @@ export class Nethical {
 
       let result: unknown;
       try {
-        allowed = replaced(args, decision.request.args, decision.args);
         result = await call.attempt<unknown>(() => code(allowed));
       } finally {
         if (!isGenerator(result)) await call.finish();
@@ -383,8 +393,13 @@ export class Nethical {
   }
 
   async #decided(path: string, request: Json): Promise<Decision> {
-    if (!this.#settings.failOpen) return this.#ask(path, request);
-    return this.shared.fallback.decide(path, request, this.#ask.bind(this));
+    const decision = this.#settings.failOpen
+      ? await this.shared.fallback.decide(path, request, this.#ask.bind(this))
+      : await this.#ask(path, request);
+    if (decision.allowed || !decision.isReserved) return decision;
+    // The cluster allowed the action, but this program cannot meet its conditions, so it will not run.
+    await this.finish(decision, undefined);
+    return { ...decision, isReserved: false };
   }
 
   async #ask(path: string, request: Json): Promise<Decision> {

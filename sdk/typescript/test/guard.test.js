@@ -71,6 +71,27 @@ test("reservations have the client's TTL unless a cost sets one", async (t) => {
   );
 });
 
+test("a reservation is released if the SDK denies the action", async (t) => {
+  const boxed = answers({ verdict: "restrict", obligations: [{ id: "sandbox" }], reservation: {} });
+  for (const script of [
+    [boxed, settled],
+    [escalates, allows, boxed, settled],
+  ]) {
+    const node = await fakeNode(t, ...script);
+    const isReleased = (error) => error instanceof Denied && !error.decision.isReserved;
+    await assert.rejects(node.guard({ approvalWaitMs: 5_000, pollMs: 1 }).start("run", {}), isReleased);
+    assert.deepEqual(node.outcomes(), [undefined]);
+  }
+});
+
+test("a reservation is released if an argument cannot be redacted", async (t) => {
+  const hides = answers({ transform: { path: "args", value: { to: "***" } }, reservation: {} });
+  const node = await fakeNode(t, hides, settled, hides, settled);
+  await assert.rejects(node.guard().tool("mail", assert.fail)({ to: new Date() }), Misconfigured);
+  await assert.rejects(node.guard().run("mail", { to: new Date() }, {}, assert.fail), Misconfigured);
+  assert.deepEqual(node.outcomes(), [undefined, undefined]);
+});
+
 test("an approved action is submitted again", async (t) => {
   const settings = { approvalWaitMs: 5_000, pollMs: 1 };
   const node = await fakeNode(t, escalates, waits, allows);
