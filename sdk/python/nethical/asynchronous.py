@@ -11,14 +11,14 @@ import asyncio
 import contextvars
 import os
 from collections.abc import Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from .backoff import pauses
 from .decision import Decision
 from .interface import Client
-from .permit import Permit
+from .permit import Permit, settle_or_log
 from .request import Options
 from .scope import awith_facts, changed
 
@@ -54,11 +54,38 @@ class AsyncNethical:
             _executor(), partial(context.run, partial(call, *args, **named))
         )
 
+    async def acquire(self, call: Callable[[], T], release: Callable[[T], None]) -> T:
+        """Like `run`, for a call that may reserve costs.
+
+        Cancelling a task does not stop its thread. The task is cancelled at once, and `release` receives the
+        call's result in the background.
+        """
+        context = contextvars.copy_context()
+        future = _executor().submit(context.run, call)
+
+        def release_result(done: Future[T]) -> None:
+            if not done.cancelled() and done.exception() is None:
+                context.run(release, done.result())
+
+        try:
+            return await asyncio.wrap_future(future)
+        except asyncio.CancelledError:
+            # If the call has just finished, adding the callback runs it, which would block the event loop.
+            _executor().submit(future.add_done_callback, release_result)
+            raise
+
+    def _release(self, decision: Decision) -> None:
+        settle_or_log(self.sync, decision, None)
+
     async def decide(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Decision:
         """Request a decision for an action. See `Nethical.decide`."""
         options = await awith_facts(name, args, options)
         with changed(facts=None):  # The callback must not run a second time.
-            return await self.run(self.sync.decide, name, args, **options)
+            call = partial(self.sync.decide, name, args, **options)
+            if options.get("request_id"):
+                # A retry with the same id gets this decision, and needs its reservation.
+                return await self.run(call)
+            return await self.acquire(call, self._release)
 
     async def authorize(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Decision:
         """Return the decision if the action is allowed, and raise `Denied` otherwise. See `Nethical.authorize`."""
@@ -77,7 +104,7 @@ class AsyncNethical:
             if not decision.approval:
                 break
             await asyncio.sleep(pause)
-            decision = await self.run(self.sync.resubmit, decision)
+            decision = await self.acquire(partial(self.sync.resubmit, decision), self._release)
         return decision.check()
 
     async def observe(self, source: str, content: Any, *, user: bool = False, session: str | None = None) -> Decision:

@@ -259,7 +259,11 @@ async def _check_approval(executor: Any, **step: Any) -> Any:
 
 
 async def _execute_tool(executor: Any, **step: Any) -> Any:
-    result = await _execute_own_tool(executor, **step)
+    try:
+        result = await _execute_own_tool(executor, **step)
+    finally:
+        # The output guardrail is skipped if the call is cancelled, raises an error or is rejected by another guardrail.
+        await _leave(step["tool_context"])
     if outage := _active_run().outage:
         raise outage
     return result

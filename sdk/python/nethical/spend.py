@@ -52,7 +52,6 @@ class ModelCall:
         self.usage = Usage(self._estimate, request.get("service_tier"))
         self._lock = threading.RLock()
         self._decision: Decision | None = None
-        self._has_ended = False
         #: The wrapped client's call that has taken over from this one.
         self._inner: ModelCall | None = None
 
@@ -74,11 +73,9 @@ class ModelCall:
             with scope.entered(self._scope):
                 decision = self._allowed()
         with self._lock:
-            self._decision, was_cancelled = decision, self._has_ended
+            self._decision = decision
         if outer and is_same_call:
             outer._inner = self
-        if was_cancelled:
-            self.end(is_free=True)
 
     def _allowed(self) -> Decision:
         client, args = self._client, self._estimate.args
@@ -97,7 +94,7 @@ class ModelCall:
 
     def _take(self) -> Decision | None:
         with self._lock:
-            decision, self._decision, self._has_ended = self._decision, None, True
+            decision, self._decision = self._decision, None
         return decision
 
     def end(self, *, is_free: bool = False) -> None:
@@ -148,11 +145,7 @@ class ModelCall:
 
     async def abegin(self) -> None:
         """The `async` version of `begin`. If the task is cancelled while waiting, the reservation is released."""
-        try:
-            await self._client.aio.run(self.begin)
-        except asyncio.CancelledError:
-            await self.aend(is_free=True)
-            raise
+        await self._client.aio.acquire(self.begin, lambda _: self.end(is_free=True))
 
     async def aend(self, *, is_free: bool = False) -> None:
         """The `async` version of `end`. The settlement completes even if the task is cancelled."""
