@@ -111,6 +111,14 @@ export function keepResumable(error: unknown): never {
   throw error;
 }
 
+/**
+ * Releases the tool calls of a run that was garbage-collected. A framework can drop a call between two of its hooks,
+ * for example if the run is aborted, and tells neither hook.
+ */
+export const abandoned = new FinalizationRegistry<{ guard: Nethical; decision: Decision }>(
+  ({ guard, decision }) => void guard.finish(decision, undefined),
+);
+
 /** Unused outcomes, by run and call. Gates share them, because an agent can be governed again during a run. */
 const decided = new WeakMap<object, Map<string, Decision | NethicalError>>();
 
@@ -137,6 +145,7 @@ export class ToolGate {
       return true;
     }
     decided.set(run, (decided.get(run) ?? new Map()).set(keyOf(call), outcome));
+    if (!(outcome instanceof NethicalError)) abandoned.register(run, { guard: this.guard, decision: outcome }, outcome);
     return false;
   }
 
@@ -147,6 +156,7 @@ export class ToolGate {
     const outcome = decided.get(run)?.get(key);
     decided.get(run)?.delete(key);
     if (outcome instanceof NethicalError) throw outcome;
+    if (outcome) abandoned.unregister(outcome);
     return outcome ?? this.#decide(call);
   }
 

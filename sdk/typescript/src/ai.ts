@@ -156,12 +156,12 @@ export function governModel<M extends { modelId: string }>(guard: Nethical, mode
   guard.name();
   if (!isObject(model)) throw new Misconfigured(`expected a model object, not a name: use gateway("${String(model)}")`);
   const own = model as unknown as AiModel;
-  const begin = ({ prompt, tools, responseFormat, maxOutputTokens, providerOptions }: Json) => {
+  const begin = ({ prompt, tools, responseFormat, maxOutputTokens, providerOptions, abortSignal }: Json) => {
     const stored = ["previousResponseId", "conversation"].map((name) => member(providerOptions, "openai", name));
     // The Anthropic provider adds the thinking budget to the output token limit.
     const thinking = Number(member(providerOptions, "anthropic", "thinking", "budgetTokens") ?? 0);
     const limit = Number(maxOutputTokens) + thinking;
-    return ModelCall.begin(guard, model.modelId, {
+    const request = {
       messages: prompt,
       tools,
       responseFormat,
@@ -169,7 +169,8 @@ export function governModel<M extends { modelId: string }>(guard: Nethical, mode
       conversation: stored.find(Boolean),
       service_tier: member(providerOptions, "openai", "serviceTier"),
       user: endUser(providerOptions),
-    });
+    };
+    return ModelCall.begin(guard, model.modelId, request, abortSignal);
   };
   return overridden(model, {
     async doGenerate(options: Json) {
@@ -202,7 +203,7 @@ export function governModel<M extends { modelId: string }>(guard: Nethical, mode
     },
     async doEmbed(options: Json) {
       const request = { input: options.values, user: endUser(options.providerOptions) };
-      const call = await ModelCall.begin(guard, model.modelId, request, false);
+      const call = await ModelCall.begin(guard, model.modelId, request, options.abortSignal, false);
       const result = await call.attempt(() => own.doEmbed(options));
       call.usage.report(result.usage, "ai-sdk");
       call.usage.stateCost(member(result, "response", "headers", "x-litellm-response-cost"));

@@ -42,6 +42,7 @@ interface ModelRequest {
   messages: Json[];
   tools: Json[];
   responseFormat?: unknown;
+  runtime?: { signal?: AbortSignal };
 }
 
 /**
@@ -212,7 +213,8 @@ async function modelCall(client: Nethical, request: ModelRequest): Promise<Model
   // Integrations use different attributes for the model name and token limit, but their tracing parameters are uniform.
   const traced = model.getLsParams?.(request.modelSettings ?? {}) ?? {};
   const messages = [request.systemMessage, ...request.messages];
-  return ModelCall.begin(client, String(traced.ls_model_name ?? model.model ?? UNNAMED + model.constructor.name), {
+  const name = String(traced.ls_model_name ?? model.model ?? UNNAMED + model.constructor.name);
+  const parameters = {
     max_tokens: traced.ls_max_tokens,
     n: model.n,
     user: model.user,
@@ -223,7 +225,8 @@ async function modelCall(client: Nethical, request: ModelRequest): Promise<Model
     messages: messages.map((one) => ({ role: one?.type, content: one?.content, tool_calls: one?.tool_calls })),
     tools: request.tools.map((tool) => ("schema" in tool ? [tool.name, tool.description, schema(tool.schema)] : tool)),
     response_format: request.responseFormat,
-  });
+  };
+  return ModelCall.begin(client, name, parameters, request.runtime?.signal);
 }
 
 /** Answers from LangChain's cache. Their usage is all zeros, as it is if a provider reports none. */

@@ -1,6 +1,6 @@
 /** Guardrails for the OpenAI Agents SDK that authorize every tool call and model call before it runs. */
 
-import { afterLast, frameworkScope, frameworkStore, reportUserMessages, ToolGate } from "./adapter.js";
+import { abandoned, afterLast, frameworkScope, frameworkStore, reportUserMessages, ToolGate } from "./adapter.js";
 import type { AdapterOptions } from "./adapter.js";
 import type { Nethical } from "./client.js";
 import { isObject, type Decision, type Json } from "./decision.js";
@@ -283,6 +283,7 @@ async function asked(guard: Nethical, gate: ToolGate, { context, toolCall }: Cal
     const call = { id: toolCall.callId, name: toolCall.name, args: argumentsOf(toolCall) };
     const decision = await gate.start(context, { ...call, mayBeResumed: !startedHere.has(context) });
     running.set(toolCall, decision);
+    abandoned.register(context, { guard, decision }, decision);
     if (JSON.stringify(decision.args) === JSON.stringify(decision.request.args)) return undefined;
     await leave(guard, toolCall);
     // A guardrail cannot replace arguments, so ask the model to repeat the call with the allowed ones.
@@ -295,7 +296,9 @@ async function asked(guard: Nethical, gate: ToolGate, { context, toolCall }: Cal
 async function leave(guard: Nethical, toolCall: object): Promise<void> {
   const decision = running.get(toolCall);
   running.delete(toolCall);
-  if (decision) await guard.finish(decision, {});
+  if (!decision) return;
+  abandoned.unregister(decision);
+  await guard.finish(decision, {});
 }
 
 async function read(guard: Nethical, { toolCall, output }: Call, observe: boolean): Promise<Outcome> {
@@ -354,15 +357,17 @@ function governed(
 ): Model {
   const model = originals.get(given) ?? (given as Model);
   const known = [member(model, "model"), member(model, "_model"), name].find((one) => one && typeof one === "string");
-  const begin = (request: Json) =>
-    ModelCall.begin(guard, String(known ?? UNNAMED + model.constructor.name), {
+  const begin = (request: Json) => {
+    const parameters = {
       max_tokens: member(request, "modelSettings", "maxTokens"),
       ...(member(request, "modelSettings", "providerData") as Json),
       input: [request.systemInstructions, request.input, request.handoffs, request.outputType],
       tools: request.tools,
       prompt: request.prompt,
       conversation: request.previousResponseId ?? request.conversationId,
-    });
+    };
+    return ModelCall.begin(guard, String(known ?? UNNAMED + model.constructor.name), parameters, request.signal);
+  };
   const view = overridden(model, {
     async getResponse(request: Json) {
       const scope = scopeOf(subAgent);

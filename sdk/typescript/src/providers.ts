@@ -78,8 +78,7 @@ async function governed(
   }
   const hides = !!body.stream && path.endsWith("/completions") && !member(body, "stream_options", "include_usage");
   const asking = { ...body, stream_options: { ...(body.stream_options as Json), include_usage: true } };
-  const call = await ModelCall.begin(guard, body.model, body, !path.endsWith("/embeddings"));
-  if (init.signal?.aborted) await call.release();
+  const call = await ModelCall.begin(guard, body.model, body, init.signal, !path.endsWith("/embeddings"));
   const response = await call.attempt(() => send(url, hides ? { ...init, body: JSON.stringify(asking) } : init));
   const meter = new Meter(call.usage, path.endsWith("/messages") ? "anthropic" : "openai", hides);
   // A LiteLLM proxy names the cache key of a response that comes from its cache.

@@ -51,9 +51,16 @@ export class ModelCall {
    *
    * If an enclosing framework adapter has already reserved tokens for this call, its reservation is reused.
    * It is replaced if only this call knows the model or the user. `request` contains the call's parameters,
-   * named as in the OpenAI or Anthropic API.
+   * named as in the OpenAI or Anthropic API. If `signal` is aborted before the decision arrives, the reservation is
+   * released and the signal's reason is thrown.
    */
-  static async begin(guard: Nethical, model: string, request: Json, hasOutput = true): Promise<ModelCall> {
+  static async begin(
+    guard: Nethical,
+    model: string,
+    request: Json,
+    signal: unknown,
+    hasOutput = true,
+  ): Promise<ModelCall> {
     const around = outer.getStore();
     const scope = currentScope();
     const user = userId(scope.user) ?? around?.user ?? endUser(request);
@@ -64,7 +71,12 @@ export class ModelCall {
     if (isSameCall && around?.user === user) decision = around?.take();
     else if (isSameCall || around?.model.startsWith(UNNAMED)) await around?.release();
     decision ??= await inScope(user ? { user, ...scope } : scope, () => authorize(guard, model, expected));
-    return new ModelCall(guard, model, user, decision, new Usage(expected, request.service_tier));
+    const call = new ModelCall(guard, model, user, decision, new Usage(expected, request.service_tier));
+    if (member(signal, "aborted")) {
+      await call.release();
+      throw member(signal, "reason");
+    }
+    return call;
   }
 
   /** Returns the call whose `attempt` is running the current code, if any. */

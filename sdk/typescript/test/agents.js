@@ -17,7 +17,7 @@ export const SCHEMA = {
 
 const argsFor = ({ content }) => ({ order: content[0].text ?? content });
 
-export async function langchain(guard, execute, { isStreamed, saved, version, ...options } = {}) {
+export async function langchain(guard, execute, { isStreamed, saved, signal, version, ...options } = {}) {
   const { AIMessage, createAgent, createMiddleware, tool, ToolMessage } = await import("langchain");
   const { FakeListChatModel } = await import("@langchain/core/utils/testing");
   const { Command, MemorySaver } = await import("@langchain/langgraph");
@@ -41,7 +41,7 @@ export async function langchain(guard, execute, { isStreamed, saved, version, ..
     checkpointer,
     version,
   });
-  const config = checkpointer ? { configurable: { thread_id: "thread" } } : {};
+  const config = checkpointer ? { signal, configurable: { thread_id: "thread" } } : { signal };
   const start = async (input) => {
     const states = isStreamed
       ? await agent.stream(input, { ...config, streamMode: "values" })
@@ -58,7 +58,7 @@ export async function langchain(guard, execute, { isStreamed, saved, version, ..
   };
 }
 
-export async function openai(guard, execute, { isStreamed, saved, needsApproval, isMcp, ...options } = {}) {
+export async function openai(guard, execute, { isStreamed, saved, signal, needsApproval, isMcp, ...options } = {}) {
   const { Agent, run, RunState, setTraceProcessors, tool, Usage } = await import("@openai/agents");
   setTraceProcessors([]);
   const call = (name, args) => ({
@@ -90,7 +90,7 @@ export async function openai(guard, execute, { isStreamed, saved, needsApproval,
   const handoffs = ["clerk", "manager"].map((name) => new Agent({ name, ...shared }));
   const agent = new Agent({ name: "triage", handoffs, ...shared });
   const start = async (input) => {
-    const result = await run(governAgent(guard, agent, options), input, { stream: isStreamed });
+    const result = await run(governAgent(guard, agent, options), input, { stream: isStreamed, signal });
     return async () => {
       if (isStreamed) for await (const _ of result);
       return { isPaused: result.interruptions.length > 0, saved: result.state.toString(), history: result.history };
@@ -104,7 +104,7 @@ export async function openai(guard, execute, { isStreamed, saved, needsApproval,
   return { agent, say: start, resume };
 }
 
-export async function ai(guard, execute, { isStreamed, saved, needsApproval, ...options } = {}) {
+export async function ai(guard, execute, { isStreamed, saved, signal, needsApproval, ...options } = {}) {
   const { generateText, jsonSchema, simulateStreamingMiddleware, stepCountIs, streamText, wrapLanguageModel } =
     await import("ai");
   const { MockLanguageModelV3 } = await import("ai/test");
@@ -124,7 +124,8 @@ export async function ai(guard, execute, { isStreamed, saved, needsApproval, ...
   const model = governModel(guard, wrapLanguageModel({ model: scripted, middleware: simulateStreamingMiddleware() }));
   const tools = governTools(guard, { refund: { inputSchema: jsonSchema(SCHEMA), execute, needsApproval } }, options);
   const say = async (messages) => {
-    const result = await (isStreamed ? streamText : generateText)({ model, tools, messages, stopWhen: stepCountIs(3) });
+    const settings = { model, tools, messages, stopWhen: stepCountIs(3), abortSignal: signal };
+    const result = await (isStreamed ? streamText : generateText)(settings);
     return async () => {
       const request = (await result.content).find(({ type }) => type === "tool-approval-request");
       const history = [...messages, ...(await result.response).messages];
