@@ -4,13 +4,15 @@
 //! mode, it only reports what the decision would be. A denial is returned with status 200 and
 //! `decision: false`.
 
+use futures::future::join_all;
 use serde::Serialize;
 
 use nethical_client::request::id;
 use nethical_protocol::control::caller::Permission;
-use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::decision::dry_run::DryRunAnswer;
+use nethical_protocol::decision::{ActionOutcome, ItemAnswer};
 use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::DecisionId;
 use nethical_protocol::schema::{EvaluationMode, Object};
 
 use super::super::call::{Call, HandlerResult, Reply};
@@ -25,7 +27,7 @@ mod evaluation;
 mod request;
 mod schema;
 
-use evaluation::Evaluation;
+use evaluation::{Evaluation, unusable_reservation};
 use request::{EvaluationRequest, Mode, Request, Semantic};
 use schema::*;
 
@@ -185,11 +187,29 @@ fn to_evaluations<A>(
     evaluations.collect()
 }
 
-/// Requests decisions for the evaluations.
+/// Requests decisions for the evaluations. If the client cannot fulfil the obligations of an allowed
+/// action, it sees a denial and will not settle, so the action's reservation is released here.
 async fn decide(call: &Call, parsed: &[ParsedEvaluation]) -> Vec<ItemAnswer> {
     let answers = call.api.decide(to_items(parsed), deadline(parsed)).await;
     cache_entities(call, parsed, answers.iter().map(|answer| answer.result.is_ok()));
+
+    let mut releases = Vec::new();
+    for (request, answer) in parsed.iter().zip(&answers) {
+        if let Ok(request) = request
+            && let Some(decision) = unusable_reservation(request, answer)
+        {
+            releases.push(release(call, decision));
+        }
+    }
+    join_all(releases).await;
     answers
+}
+
+/// Releases a reservation. A failure is only logged, because the denial still stands.
+async fn release(call: &Call, decision: DecisionId) {
+    if let Err(problem) = call.api.settle(decision, ActionOutcome::Released).await {
+        tracing::warn!(%decision, %problem, "failed to release the reservation of a denied AuthZEN evaluation");
+    }
 }
 
 /// Dry-runs the evaluations, which charges no limits, writes no audit records and creates no

@@ -1,6 +1,6 @@
 //! Tests the protocol adapters over HTTP, with the requests that their real clients send.
 
-use nethical_protocol::decision::{ApprovalRef, Decision, Obligation, Verdict};
+use nethical_protocol::decision::{ApprovalRef, Decision, Obligation, Reservation, Verdict};
 use nethical_protocol::request::TENANT_DEFAULT;
 
 use super::*;
@@ -111,6 +111,22 @@ async fn authzen_responses_include_obligations_approvals_and_the_request_id() {
     rig.post("/access/v1/evaluation", &again).await;
     let seen = rig.script.actions();
     assert_eq!(seen[3].context_json, seen[2].context_json, "the retry still matches its approval");
+}
+
+#[tokio::test]
+async fn authzen_releases_the_reservation_of_an_action_with_an_unmet_obligation() {
+    let mut boxed = with_verdict(Verdict::Restrict);
+    boxed.obligations = vec![Obligation { id: "sandbox".into() }];
+    boxed.revision.bundle = "ab".into();
+    boxed.reservation = Some(Reservation { expires_at_ns: 1 });
+    let rig = rig(Scripted::with_decisions(vec![Ok(boxed.clone()), Ok(boxed)])).await;
+
+    let mut body = evaluation("ann", "run", "7");
+    body["cost"] = json!({ "credits": { "reserve": 30, "ttl_s": 60 } });
+    body["evaluations"] = json!([{ "context": { "supported_obligations": ["custom"] } }, {}]);
+    let reply = rig.post("/access/v1/evaluations", &body).await.json();
+    assert_eq!(decisions(&reply), [Some(true), Some(false)]);
+    assert_eq!(rig.script.calls(), ["settle 2.1.42 Released"]);
 }
 
 #[tokio::test]

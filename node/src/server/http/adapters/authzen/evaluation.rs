@@ -135,6 +135,13 @@ impl Evaluation {
     }
 }
 
+/// Returns the id of a decision that has reserved costs for an action that the client may not run.
+pub fn unusable_reservation(request: &EvaluationRequest, answer: &ItemAnswer) -> Option<DecisionId> {
+    let decision = answer.result.as_ref().ok().filter(|decision| decision.reservation.is_some())?;
+    let (ruling, _) = ruling_for(answer, &capabilities(request, &decision.obligations));
+    (!ruling.allows()).then_some(decision.decision_id)
+}
+
 /// Returns `true` if the dry run would allow the action and the client can fulfil all of its
 /// obligations.
 pub fn would_permit(request: &EvaluationRequest, dry_run: &DryRunResult) -> bool {
