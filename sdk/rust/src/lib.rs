@@ -9,7 +9,7 @@
 //! ```no_run
 //! # async fn example(actions: Vec<nethical_client::Action>) -> Result<(), Box<dyn std::error::Error>> {
 //! use nethical_client::ruling::{Capabilities, ruling_for};
-//! use nethical_client::{Client, Protocol};
+//! use nethical_client::{ActionOutcome, Client, Protocol};
 //!
 //! let client = Client::builder()
 //!     .endpoints(["http://127.0.0.1:8101", "http://127.0.0.1:8102"])
@@ -19,6 +19,13 @@
 //!     // `Decision::allowed` alone is not enough: a decision can have obligations.
 //!     let (ruling, why) = ruling_for(&answer, &Capabilities::default());
 //!     println!("{} may run: {}. {why}", answer.request_id, ruling.allows());
+//!     if let Ok(decision) = &answer.result
+//!         && decision.reservation.is_some()
+//!         && !ruling.allows()
+//!     {
+//!         // An unsettled reservation is charged when it expires.
+//!         client.settle(decision.decision_id, ActionOutcome::Released).await?;
+//!     }
 //! }
 //! # Ok(()) }
 //! ```
