@@ -379,7 +379,8 @@ impl Recovery<'_> {
         }
         if scan.is_corrupt_before_end() {
             // The intact records after the corruption may exist nowhere else.
-            nethical_env::replace_atomically(self.disk, &self.dir, &format!("{name}.aside"), bytes.clone()).await?;
+            let aside = self.unused_aside_name(name).await?;
+            nethical_env::replace_atomically(self.disk, &self.dir, &aside, bytes.clone()).await?;
         }
         let Some(writer) = scan.into_writer() else {
             // Records cannot be appended to this file, because it already has a footer. It was not
@@ -406,9 +407,22 @@ impl Recovery<'_> {
             partition = %self.log.group,
             "cannot determine the segment's position in the audit log; renaming the file to *.aside"
         );
-        let path = format!("{}/{name}", self.dir);
-        self.disk.rename(&path, &format!("{path}.aside")).await?;
+        let aside = self.unused_aside_name(name).await?;
+        self.disk.rename(&format!("{}/{name}", self.dir), &format!("{}/{aside}", self.dir)).await?;
         self.disk.sync_dir(&self.dir).await
+    }
+
+    /// Returns the first unused name among `NAME.aside`, `NAME.2.aside` and so on. An existing file
+    /// may be the only copy of its records.
+    async fn unused_aside_name(&self, name: &str) -> io::Result<String> {
+        let existing = self.disk.list(&self.dir).await?;
+        let mut aside = format!("{name}.aside");
+        let mut number = 1u64;
+        while existing.contains(&aside) {
+            number += 1;
+            aside = format!("{name}.{number}.aside");
+        }
+        Ok(aside)
     }
 
     /// Removes a file durably.

@@ -226,6 +226,27 @@ async fn recovery_keeps_a_copy_of_the_intact_records_in_a_corrupt_open_segment()
 }
 
 #[tokio::test]
+async fn recovery_never_overwrites_a_file_that_it_has_set_aside() {
+    let (name, intact) = closed();
+    let disk = Arc::new(MemoryDisk::new());
+    disk.create_dir(&log_dir(LOG)).await.expect("a directory");
+    let mut corrupt_files = Vec::new();
+    for corrupt in [2_000..2_001, 1_000..1_001, 0..512] {
+        let mut bytes = intact[..5_000].to_vec();
+        bytes[corrupt].iter_mut().for_each(|byte| *byte ^= 1);
+        put(&*disk, &name, &bytes).await;
+        corrupt_files.push(Bytes::from(bytes));
+        reopen(&disk).await;
+    }
+
+    let mut kept = Vec::new();
+    for name in disk.list(&log_dir(LOG)).await.expect("a directory") {
+        kept.push(nethical_env::read_all(&*disk, &format!("{}/{name}", log_dir(LOG))).await.expect("a file"));
+    }
+    assert!(corrupt_files.iter().all(|file| kept.contains(file)));
+}
+
+#[tokio::test]
 async fn reads_and_the_scrubber_record_corruption_and_a_clean_scrub_clears_it() {
     let (disk, _) = populated_disk().await;
     let (name, bytes) = closed_at(256);
