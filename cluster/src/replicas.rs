@@ -150,6 +150,14 @@ impl LocalReplicas {
         self.wal.is_stalled() || self.audit_stores.read().values().any(|store| store.is_stalled(now))
     }
 
+    /// Returns `true` if this node's replica is the only voter of `group`. Learners do not count,
+    /// because a replica becomes a voter only after it has copied the audit log.
+    pub(crate) fn is_only_replica(&self, group: GroupId) -> bool {
+        let is_only_voter = |local: Group| local.progress().voters_by_replica.into_keys().eq([local.replica().0]);
+        // The segment writer starts before the Raft core, which knows the voters.
+        self.topology.other_replica_nodes(group).is_empty() || self.replica(group).is_some_and(is_only_voter)
+    }
+
     /// Lists the records that the segment writers on this node need and could not fetch.
     pub(crate) fn missing_audit_records(&self) -> Vec<MissingRecords> {
         self.audit_stores.read().values().filter_map(|store| store.missing_records()).collect()

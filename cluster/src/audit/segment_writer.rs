@@ -126,6 +126,10 @@ impl Host for SegmentWriterHost {
         &*self.env.clock
     }
 
+    fn is_only_replica(&self, log: LogId) -> bool {
+        self.replicas.is_only_replica(log.group)
+    }
+
     fn fetch_offer(&self, node: NodeId, log: LogId, first: u64, size: u64) -> BoxFuture<'_, Option<SegmentOffer>> {
         let request = SegmentRequestV1 { group: log.group.0, era: log.era, first, size };
         async move { self.rpc.call(node, &request, TIMEOUT).await.ok().flatten().flatten() }.boxed()

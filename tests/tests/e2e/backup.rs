@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use nethical_tests::cluster::pause;
-use nethical_tests::machines::{Machines, endpoint};
+use nethical_tests::machines::{Machines, endpoint, node_variables, peer_address};
 use nethical_tests::required_path;
 
 const PAGE: &str = include_str!("../../../docs/operations/disaster-recovery.md");
@@ -364,8 +364,8 @@ fn slow_a_hung_store_fails_a_restore_and_one_confirmation_restarts_the_cluster()
     assert_eq!(cluster.verdict("other", "read"), "allow");
 }
 
-#[test]
-fn a_single_node_that_has_lost_audit_records_says_so_and_makes_no_decisions() {
+/// Starts a single node that has lost the audit records of partition 2.
+fn lose_audit_records() -> BackedUpCluster {
     let mut cluster = BackedUpCluster::with_layout(&[1], 1, "--backup $BACKUP", None);
     assert_eq!(cluster.verdict("other", "read"), "allow");
     cluster.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
@@ -382,11 +382,34 @@ fn a_single_node_that_has_lost_audit_records_says_so_and_makes_no_decisions() {
     cluster.machines.kill("zoo2");
     cluster.run_ok("for file in zoo2/node-1/data/audit/00002-1/*.seg; do : >$file; done");
     cluster.machines.start("zoo2", &[1]);
+    cluster
+}
 
+#[test]
+fn a_single_node_that_has_lost_audit_records_says_so_and_makes_no_decisions() {
+    let cluster = lose_audit_records();
     let status = cluster.wait_for_output("nethical status -o json", "so new decisions cannot be recorded");
     // The loss starts at record 0 or 1, because the node may recreate record 0 before it loads its snapshot.
     assert!(status.contains("all agents must wait") && status.contains("has lost audit records"), "{status}");
     assert_eq!(cluster.verdict("other", "read"), "not-ready");
+}
+
+#[test]
+#[ignore = "slow: waits for replicas to move"]
+fn slow_new_nodes_do_not_hide_the_loss_of_audit_records() {
+    let mut cluster = lose_audit_records();
+    cluster.wait_for_output("nethical status", "has lost audit records");
+    cluster.run_ok("nethical node token create --region eu-west-1 >token");
+    let peer = peer_address(&cluster.successor);
+    for name in ["n2", "n3"] {
+        let own = node_variables(name, &Machines::new_host());
+        let variables = format!("{own} NETHICAL_JOIN_ADDRESS={peer} NETHICAL_JOIN_TOKEN=$(cat token)");
+        cluster.machines.start_with(name, &variables);
+    }
+
+    cluster.wait_for_output("nethical status", "node 2: the replica of partition 2 needs audit records");
+    let status = cluster.wait_for_output("nethical status", "node 3: the replica of partition 2 needs audit records");
+    assert!(status.contains("has lost audit records") && status.contains("cannot be recorded"), "{status}");
 }
 
 #[test]

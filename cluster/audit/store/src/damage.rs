@@ -25,6 +25,9 @@ pub const REPAIRED_LEAVES_TOTAL: &str = "nethical_audit_repaired_leaves_total";
 /// Metric: bytes of closed segments that the scrubber has read since the node started.
 pub const SCRUBBED_BYTES_TOTAL: &str = "nethical_audit_scrubbed_bytes_total";
 
+/// The phrase by which the status recognizes a warning about records that no other replica has.
+pub const ONLY_REPLICA: &str = "the only replica of partition";
+
 /// Damage entries, keyed by the first leaf index of their segment.
 pub(super) type DamagedSegments = BTreeMap<u64, Damage>;
 
@@ -56,7 +59,7 @@ pub struct MissingRecords {
     pub first: u64,
     /// Index of the last missing leaf.
     pub last: u64,
-    /// `true` if the log has no other replica, so that waiting cannot help.
+    /// `true` if the log has no other voter, so that waiting cannot help.
     pub is_only_replica: bool,
 }
 
@@ -66,8 +69,8 @@ impl fmt::Display for MissingRecords {
         if self.is_only_replica {
             write!(
                 formatter,
-                "the only replica of partition {group} has lost audit records {first} to {last}, because a segment \
-                 file is corrupt or missing; restore a backup (docs/operations/disaster-recovery.md)"
+                "{ONLY_REPLICA} {group} has lost audit records {first} to {last}, because a segment file is corrupt \
+                 or missing; restore a backup (docs/operations/disaster-recovery.md)"
             )
         } else {
             write!(

@@ -52,6 +52,9 @@ pub trait PeerReplicas: Send + Sync {
 pub trait Host: PeerReplicas {
     /// Returns the node's clock.
     fn clock(&self) -> &dyn Clock;
+    /// Returns `true` if no other replica of `log` is a voter. Unlike [`PeerReplicas::nodes`], this
+    /// ignores new replicas, which still have to copy the log.
+    fn is_only_replica(&self, log: LogId) -> bool;
     /// Fetches the hashes of the closed segment that starts at leaf `first` from another replica.
     /// The response includes a proof that the segment is part of the Merkle tree of the first
     /// `size` leaves.

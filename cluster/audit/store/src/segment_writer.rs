@@ -273,7 +273,7 @@ impl AuditStore {
             let count = (until - from).min(if buggify!("seal.fetch-one") { 1 } else { FETCH_LEAVES_MAX });
             let Some(fetched) = self.fetch_from_peers(host, from, count).await else {
                 let group = self.log.group;
-                let is_only_replica = host.nodes(self.log).is_empty();
+                let is_only_replica = host.is_only_replica(self.log);
                 self.record_failed_fetch(MissingRecords { group, first: from, last: until - 1, is_only_replica });
                 host.clock().sleep(Duration::from_millis(500)).await;
                 continue;

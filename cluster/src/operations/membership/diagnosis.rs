@@ -4,6 +4,7 @@
 
 use itertools::Itertools;
 
+use nethical_audit_store::damage::ONLY_REPLICA;
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::status::{ClusterStatus, Condition, Diagnosis, Level, NodeStatus, PartitionStatus};
 use nethical_protocol::time::rfc3339;
@@ -77,6 +78,11 @@ impl<'a> Triage<'a> {
 
     fn is_backup_failing(&self) -> bool {
         self.status.outages.iter().any(|outage| outage.starts_with(BACKUP_OUTAGE))
+    }
+
+    /// Returns `true` if the only copy of some audit records is corrupt or missing.
+    fn has_lost_records(&self) -> bool {
+        self.status.warnings.iter().any(|warning| warning.contains(ONLY_REPLICA))
     }
 
     fn is_control_leaderless(&self) -> bool {
@@ -268,6 +274,8 @@ impl<'a> Triage<'a> {
             under_replicated().map(|group| (group.healthy_replicas.len(), group.replication_factor)).min()?;
         let addition = match (self.status.replication_factor as usize).saturating_sub(self.status.nodes.len()) {
             0 => String::new(),
+            // New nodes could not copy the audit log.
+            _ if self.has_lost_records() => String::new(),
             1 => "; add 1 node".to_owned(),
             addition => format!("; add {addition} nodes"),
         };

@@ -64,6 +64,10 @@ impl Host for Peer {
         &self.clock
     }
 
+    fn is_only_replica(&self, _: LogId) -> bool {
+        false
+    }
+
     fn fetch_offer(&self, _: NodeId, _: LogId, first: u64, size: u64) -> BoxFuture<'_, Option<SegmentOffer>> {
         async move { self.source.offer(first, size).await.ok().flatten() }.boxed()
     }

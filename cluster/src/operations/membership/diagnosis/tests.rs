@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use Condition::*;
+use nethical_audit_store::damage::MissingRecords;
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::detector::{DetectorApi, DetectorFailure, DetectorOptions, DetectorStatus};
@@ -286,6 +287,20 @@ fn a_failing_backup_degrades_the_cluster() {
     let summary = "All agents are being governed, but the backup is not being updated";
     expect(&status, summary, Some("nethical backup status"), Degraded);
     assert_eq!(diagnose(&status).level, Level::L1);
+}
+
+/// Returns the status of a single node that has lost audit records.
+fn with_lost_records() -> ClusterStatus {
+    let missing = MissingRecords { group: GroupId(2), first: 2, last: 41, is_only_replica: true };
+    let mut status = ClusterStatus { warnings: vec![format!("node 1: {missing}")], ..cluster(1, 1, &[]) };
+    status.groups[1].unavailable_reason = Some("the audit log of partition 2 has lost records".into());
+    status
+}
+
+#[test]
+fn adding_nodes_is_not_suggested_while_audit_records_are_lost() {
+    let details = diagnose(&with_lost_records()).details;
+    assert_eq!(details[1], "2 of 2 partitions are under-replicated (worst: 1 of 3 replicas)");
 }
 
 /// Returns a cluster of three nodes that each have their own detector endpoint. `change` modifies
