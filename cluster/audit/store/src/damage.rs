@@ -28,6 +28,9 @@ pub const SCRUBBED_BYTES_TOTAL: &str = "nethical_audit_scrubbed_bytes_total";
 /// The phrase by which the status recognizes a warning about records that no other replica has.
 pub const ONLY_REPLICA: &str = "the only replica of partition";
 
+/// The procedure that such a warning refers to.
+pub const RECOVERY_GUIDE: &str = "docs/operations/disaster-recovery.md#a-single-node-has-lost-audit-records";
+
 /// Damage entries, keyed by the first leaf index of their segment.
 pub(super) type DamagedSegments = BTreeMap<u64, Damage>;
 
@@ -70,7 +73,7 @@ impl fmt::Display for MissingRecords {
             write!(
                 formatter,
                 "{ONLY_REPLICA} {group} has lost audit records {first} to {last}, because a segment file is corrupt \
-                 or missing; restore a backup (docs/operations/disaster-recovery.md)"
+                 or missing; see {RECOVERY_GUIDE}"
             )
         } else {
             write!(
