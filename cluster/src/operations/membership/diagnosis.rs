@@ -305,6 +305,9 @@ impl<'a> Triage<'a> {
             Some("nethical node list".to_owned())
         } else if let Some(failure) = self.failures.first() {
             Some(failure.command.clone())
+        } else if self.has_lost_records() {
+            // The way to recover depends on whether there is a backup.
+            Some("nethical backup status".to_owned())
         } else if let Some(node) = suspect {
             Some(format!("curl 'http://{}/readyz?verbose'", http_address(node)))
         } else if status.all_agents_held {

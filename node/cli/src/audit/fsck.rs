@@ -129,7 +129,7 @@ fn print(status: &FsckList) -> anyhow::Result<()> {
         }
         for gap in &node.gaps {
             let entries = format!("{}..{}", gap.first, gap.last);
-            table.add_row(row![node.node, gap.group, "-", entries, "missing", "being fetched"]);
+            table.add_row(row![node.node, gap.group, "-", entries, "missing", "not fetched; see `nethical status`"]);
         }
     }
     if table.is_empty() { Ok(()) } else { output::print_table(&table, "") }

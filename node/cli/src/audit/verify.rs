@@ -228,7 +228,14 @@ fn check_final_state(log: &LogVerifier, checkpoint: &Checkpoint, era: u32) -> Op
     if let Err(reason) = log.check_gaps() {
         return Some(reason);
     }
-    if log.eras.current() != era {
+    let last_era = log.eras.current();
+    if last_era < era {
+        return Some(format!(
+            "audit records are missing: the log ends in era {last_era}, but its checkpoint is from era {era} (each \
+             restore from backup starts an era)"
+        ));
+    }
+    if last_era > era {
         return Some(format!(
             "the checkpoint returned for this log belongs to a different log: \
             {}",
@@ -419,6 +426,15 @@ mod tests {
         assert!(log.append(&leaf(4, 1), None).expect_err("a stranger").contains("partition 4"));
         assert!(log.append("AAAA", None).is_err() && log.append("?", None).is_err());
         assert_eq!(log.entries, 1);
+    }
+
+    #[test]
+    fn a_log_that_ends_before_the_era_of_its_checkpoint_is_reported_as_incomplete() {
+        let mut log = LogVerifier::new(3);
+        log.append(&leaf(3, 0), None).expect("the first leaf");
+        let checkpoint = Checkpoint { origin: "zoo/p/3/2".to_owned(), size: 1, root: log.tree.root() };
+        let reason = check_final_state(&log, &checkpoint, 2).expect("a failure");
+        assert!(reason.starts_with("audit records are missing"), "{reason}");
     }
 
     const GAP: LostRecords = LostRecords { partition: 3, first: 0, last: 255 };

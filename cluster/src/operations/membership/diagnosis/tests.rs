@@ -303,6 +303,12 @@ fn adding_nodes_is_not_suggested_while_audit_records_are_lost() {
     assert_eq!(details[1], "2 of 2 partitions are under-replicated (worst: 1 of 3 replicas)");
 }
 
+#[test]
+fn lost_audit_records_lead_to_the_backup_rather_than_to_the_readiness_checks() {
+    let summary = "No decisions can be made, so all agents must wait";
+    expect(&with_lost_records(), summary, Some("nethical backup status"), Unavailable);
+}
+
 /// Returns a cluster of three nodes that each have their own detector endpoint. `change` modifies
 /// the settings of node 3.
 fn with_detectors(unreachable: &[u64], change: impl Fn(&mut DetectorOptions)) -> ClusterStatus {
