@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use nethical_audit_store::AuditStore;
-use nethical_audit_store::damage::MissingRecords;
+use nethical_audit_store::damage::{Damage, MissingRecords, ONLY_REPLICA, RECOVERY_GUIDE};
 use nethical_audit_store::drop_criteria::DropCriteria;
 use nethical_env::Env;
 use nethical_protocol::control::TenantSpec;
@@ -161,6 +161,25 @@ impl LocalReplicas {
     /// Lists the records that the segment writers on this node need and could not fetch.
     pub(crate) fn missing_audit_records(&self) -> Vec<MissingRecords> {
         self.audit_stores.read().values().filter_map(|store| store.missing_records()).collect()
+    }
+
+    /// Describes each open audit segment on this node that is known to be corrupt. A restart truncates
+    /// such a segment, so the log cannot continue unless its records are available elsewhere.
+    pub(crate) fn corrupt_open_segments(&self) -> Vec<String> {
+        let describe = |store: Arc<AuditStore>| {
+            let Damage { first, last, .. } = store.open_segment_damage()?;
+            let group = store.log().group;
+            let problem = format!("{group} has corrupt audit records {first} to {last}");
+            Some(if self.is_only_replica(group) {
+                format!(
+                    "{ONLY_REPLICA} {problem}, and may make no decisions after a restart; do not restart the node, \
+                     but restore a backup or export the configuration; see {RECOVERY_GUIDE}"
+                )
+            } else {
+                format!("the replica of partition {problem}; run `nethical audit fsck --status` to follow the repair")
+            })
+        };
+        self.audit_stores().into_iter().filter_map(describe).collect()
     }
 
     /// Checks that the audit log of `partition` and the cluster log can still be written.

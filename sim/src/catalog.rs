@@ -306,7 +306,7 @@ pub const KNOBS: &[(&str, &str)] = &[
     ("seal.leaves", "number of records in an audit segment, a multiple of 256 up to 65,536"),
     ("seal.sync-ms", "time between two syncs of audit segments"),
     ("seal.lag-bytes", "bytes by which the segment writer may lag before the listener sheds load"),
-    ("scrub.every-ms", "time between the starts of two scrubber passes over all closed audit segments"),
+    ("scrub.every-ms", "time between the starts of two scrubber passes over all audit segments"),
     ("warm.every-ms", "time between two checks for audit segments to move to the warm tier"),
     ("warm.after-ms", "age, in log time, at which an audit segment moves to the warm tier"),
     ("cold.after-ms", "age, in log time, at which a warm segment is offloaded; setting it enables the backup"),

@@ -467,7 +467,7 @@ impl Run {
         }
     }
 
-    /// Checks that, after recovery, all corruption in closed audit segments is repaired in time.
+    /// Checks that, after recovery, all corruption in audit segments is repaired in time.
     async fn check_segments_repair(&self) {
         let reports = |run: &Self| -> Vec<(NodeId, FsckNode)> {
             let running = run.workload.fleet.running_nodes().into_iter();

@@ -176,7 +176,7 @@ declare_metrics! {
         "Seconds since the backup was last verified; 0 unless this node leads the control group";
     Gauge DAMAGED_LEAVES, "Audit records that are corrupt on this node; should return to 0 after repair", zero();
     Counter REPAIRED_LEAVES_TOTAL, "Audit records repaired in corrupt segments", zero();
-    Counter SCRUBBED_BYTES_TOTAL, "Bytes of closed audit segments checked for corruption by the scrub", zero();
+    Counter SCRUBBED_BYTES_TOTAL, "Bytes of audit segments checked for corruption by the scrub", zero();
     Gauge TIER_BYTES,
         "Size of closed audit segments in bytes, by tier",
         zero("tier" => ["hot", "warm", "cold", "archive"]);

@@ -19,8 +19,7 @@ operations! {
     /// Show corrupt audit segments on all nodes.
     GetFsck: GET "/v1/audit/fsck" -> FsckList, Read in cluster;
 
-    /// Start a scan of the closed audit segments (finished files of audit records) on all nodes,
-    /// and repair any corruption.
+    /// Start a scan of the audit segments (files of audit records) on all nodes, and repair any corruption.
     BeginFsck: POST "/v1/audit/fsck" -> FsckList, Operate in cluster;
 }
 
@@ -43,14 +42,14 @@ pub struct FsckList {
 pub struct FsckNode {
     /// The node's id.
     pub node: u64,
-    /// Number of scans of all closed segments that have begun since the node started.
+    /// Number of scans of all segments that have begun since the node started.
     pub scans_started: u64,
     /// Number of scans that have completed.
     pub scans_completed: u64,
     /// The sequence number of the most recently requested scan. The request has been fulfilled once
     /// `scans_completed` reaches this number.
     pub scan_requested: u64,
-    /// Number of closed segments.
+    /// Number of segments, including the open segment of each audit log.
     pub segments: u64,
     /// Number of segments that the current scan has read. Equals `segments` if no scan is running.
     pub read: u64,

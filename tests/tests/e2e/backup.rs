@@ -3,7 +3,8 @@
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
-use std::path::Path;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -392,6 +393,45 @@ fn a_single_node_that_has_lost_audit_records_says_so_and_makes_no_decisions() {
     // The loss starts at record 0 or 1, because the node may recreate record 0 before it loads its snapshot.
     assert!(status.contains("all agents must wait") && status.contains("has lost audit records"), "{status}");
     assert_eq!(cluster.verdict("other", "read"), "not-ready");
+}
+
+/// Flips a bit in the open segment of partition 2 on node 1. Returns the file's path and its original
+/// first bytes, which include that bit.
+fn corrupt_open_segment(cluster: &BackedUpCluster) -> (PathBuf, Vec<u8>) {
+    const SEGMENT: &str = "zoo/node-1/data/audit/00002-1/00000000000000000000.seg";
+    for agent in 0..20 {
+        assert_eq!(cluster.verdict(&format!("agent-{agent}"), "read"), "allow");
+    }
+    cluster.wait_for_output(&format!("test $(wc -c <{SEGMENT}) -gt 2000 && echo written"), "written");
+
+    let path = cluster.path(SEGMENT);
+    let intact = std::fs::read(&path).expect("a segment")[..1_000].to_vec();
+    let file = std::fs::OpenOptions::new().write(true).open(&path).expect("a segment");
+    file.write_all_at(&[intact[600] ^ 1], 600).expect("it is writable");
+    (path, intact)
+}
+
+#[test]
+fn a_corrupt_open_segment_is_repaired_while_the_node_runs() {
+    let cluster = BackedUpCluster::with_layout(ALL_NODES, 1, "", None);
+    let (path, intact) = corrupt_open_segment(&cluster);
+
+    // The first repair fails if the other replicas have not applied the newest records yet.
+    cluster.wait_for_output("nethical audit fsck && echo repaired", "repaired\n");
+
+    assert!(std::fs::read(path).expect("a segment").starts_with(&intact));
+}
+
+#[test]
+fn a_single_node_reports_a_corrupt_open_segment_and_warns_against_a_restart() {
+    let cluster = BackedUpCluster::with_layout(&[1], 1, "", None);
+    corrupt_open_segment(&cluster);
+
+    let (code, printed) = cluster.run("nethical audit fsck");
+    assert!(code == 10 && printed.contains("no other replica"), "{code}: {printed}");
+    let (code, printed) = cluster.run("nethical status");
+    assert!(code == 10 && printed.contains("do not restart") && !printed.contains("add 2 nodes"), "{code}: {printed}");
+    assert_eq!(cluster.verdict("other", "read"), "allow");
 }
 
 #[test]

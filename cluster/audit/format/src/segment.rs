@@ -6,8 +6,8 @@
 //! segment is *closed* once it is full and its footer has been written.
 //!
 //! The header and the records determine all other bytes, so a closed segment is an identical file
-//! on all replicas. The contents do not depend on when the writer flushes, and no byte is ever
-//! overwritten. Each record has its own checksum, so a torn write at the end of the file does not
+//! on all replicas. The contents do not depend on when the writer flushes, and only a repair
+//! overwrites bytes. Each record has its own checksum, so a torn write at the end of the file does not
 //! affect earlier records.
 //!
 //! This module performs no I/O:

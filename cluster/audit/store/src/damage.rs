@@ -22,7 +22,7 @@ use super::{AuditStore, Inner};
 pub const DAMAGED_LEAVES: &str = "nethical_audit_damaged_leaves";
 /// Metric: number of records restored in damaged segments since the node started.
 pub const REPAIRED_LEAVES_TOTAL: &str = "nethical_audit_repaired_leaves_total";
-/// Metric: bytes of closed segments that the scrubber has read since the node started.
+/// Metric: bytes of segments that the scrubber has read since the node started.
 pub const SCRUBBED_BYTES_TOTAL: &str = "nethical_audit_scrubbed_bytes_total";
 
 /// The phrase by which the status recognizes a warning about records that no other replica has.
@@ -160,7 +160,7 @@ impl AuditStore {
         self.inner.lock().damages.values().all(|damage| size <= damage.first)
     }
 
-    /// Records a defect found while verifying a closed segment, replacing any earlier entry for
+    /// Records a defect found while verifying a segment, replacing any earlier entry for
     /// that segment.
     pub(super) fn record_defect(&self, segment_first: u64, defect: &SegmentDefect, reason: &str) {
         let mut inner = self.inner.lock();

@@ -3,8 +3,8 @@
 //!
 //! The [`segment_writer`] writes each committed record once, in leaf order. Readers look up records
 //! by index or with a [`search`]. Segments are append-only, and all replicas write identical
-//! segments. A file is rewritten only to repair corruption ([`repair`]) or to convert an old
-//! segment from the original *hot* format to the compressed *warm* format ([`warm`]). Later, once
+//! segments. A file is rewritten only to repair corruption ([`repair`], [`open_segment`]) or to convert
+//! an old segment from the original *hot* format to the compressed *warm* format ([`warm`]). Later, once
 //! the backup contains the file, it is *offloaded*, which removes it from the local disk
 //! ([`offload`]).
 //!
@@ -47,6 +47,7 @@ pub mod expiry;
 pub mod frames;
 pub mod host;
 pub mod offload;
+mod open_segment;
 mod recovery;
 pub mod repair;
 pub mod scrub;

@@ -1,6 +1,6 @@
 //! The scrubber, which re-reads closed segments to detect corruption. It verifies each file against
 //! the Merkle tree and digest in memory and records the result ([`super::damage`]). It never
-//! modifies a file.
+//! modifies a file. The open segment has its own check ([`super::open_segment`]).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

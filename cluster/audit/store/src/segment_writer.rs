@@ -119,7 +119,7 @@ impl AuditStore {
     /// Acquires the lock for one iteration of the writer's loop. [`AuditStore::delete`] waits for
     /// this lock. Returns `None` if the store has been stopped with [`AuditStore::stop`], because
     /// its files may already be deleted.
-    async fn lock_write_round(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+    pub(super) async fn lock_write_round(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
         let round = self.write_round_lock.lock().await;
         (!self.is_stopped.load(Ordering::SeqCst) || probe::planted("checkpoint-after-deletion")).then_some(round)
     }

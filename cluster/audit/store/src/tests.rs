@@ -269,6 +269,6 @@ async fn reads_and_the_scrubber_record_corruption_and_a_clean_scrub_clears_it() 
     assert_eq!(
         store.scrub(768, &DropCriteria::default(), &rate_limit).await,
         None,
-        "the open segment is not looked at"
+        "the open segment has its own check"
     );
 }

@@ -1,4 +1,4 @@
-//! The scrubber periodically reads all closed audit segments on this node, repairs corrupt segments
+//! The scrubber periodically reads all audit segments on this node, repairs corrupt segments
 //! and reports the results. One task per node processes one segment at a time, at a limited rate.
 //!
 //! Each pass covers all segments, and a node restart begins a new pass. The `AuditStore` of each
@@ -72,7 +72,7 @@ pub async fn run(storage: Arc<AuditStorage>) {
     }
 }
 
-/// Reads every closed segment once and repairs any corruption. A pass that an administrator
+/// Reads every segment once and repairs any corruption. A pass that an administrator
 /// requested (`is_requested`) uses a higher read rate.
 async fn scrub_all(storage: &AuditStorage, is_requested: bool) {
     let bytes_per_s = if is_requested { URGENT_BYTES_PER_S } else { BYTES_PER_S };
@@ -81,6 +81,9 @@ async fn scrub_all(storage: &AuditStorage, is_requested: bool) {
     let number = progress.passes_started.fetch_add(1, Ordering::SeqCst) + 1;
     let rate_limit = RateLimit { clock: &*storage.env.clock, bytes_per_s };
     for store in storage.replicas.audit_stores() {
+        // The open segment comes first, so that it is not skipped if it is closed during the pass.
+        scrub_open_segment(storage, &store, &rate_limit).await;
+        progress.segments_read.fetch_add(1, Ordering::SeqCst);
         for first in store.closed_segments() {
             nethical_env::fault_point(&*storage.env.clock, "scrub.segment").await;
             let drop_criteria = storage.replicas.drop_criteria(&store);
@@ -99,6 +102,9 @@ async fn repair_all(storage: &AuditStorage) -> bool {
     let rate_limit = RateLimit { clock: &*storage.env.clock, bytes_per_s: URGENT_BYTES_PER_S };
     let mut all_repaired = true;
     for store in storage.replicas.audit_stores() {
+        if store.open_segment_damage().is_some() {
+            all_repaired &= scrub_open_segment(storage, &store, &rate_limit).await;
+        }
         let damaged = store.damages();
         for first in store.closed_segments() {
             // The file's extension depends on its storage tier.
@@ -114,6 +120,24 @@ async fn repair_all(storage: &AuditStorage) -> bool {
         }
     }
     all_repaired
+}
+
+/// Checks the open segment, and repairs it if necessary. Returns `false` if the repair failed.
+async fn scrub_open_segment(storage: &AuditStorage, store: &AuditStore, rate_limit: &RateLimit<'_>) -> bool {
+    if store.scrub_open_segment(rate_limit).await != Some(false) {
+        return true;
+    }
+    let result = store.repair_open_segment(&*storage.segment_writer, rate_limit).await;
+    match &result {
+        Ok(fetched) => {
+            storage.scrub_progress.leaves_repaired.fetch_add(*fetched, Ordering::SeqCst);
+        }
+        Err(reason) => {
+            let group = store.log().group;
+            tracing::warn!(partition = %group, reason, "failed to repair the open audit segment; will retry");
+        }
+    }
+    result.is_ok()
 }
 
 /// Repairs the segment that starts at leaf `first`. Logs a failure and returns `false`.
@@ -154,7 +178,8 @@ pub fn node_status(storage: &AuditStorage) -> FsckNode {
     let mut gaps = Vec::new();
     for store in storage.replicas.audit_stores() {
         let log = store.log();
-        segments += store.closed_segments().len() as u64;
+        // Each log also has one open segment.
+        segments += store.closed_segments().len() as u64 + 1;
         let to_view = |gap: (u64, u64)| FsckGap { group: log.group.0, first: gap.0, last: gap.1 - 1 };
         gaps.extend(store.gap().map(to_view));
         damage.extend(store.damages().into_iter().map(|entry| FsckDamage {

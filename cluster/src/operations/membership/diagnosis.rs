@@ -136,6 +136,8 @@ impl<'a> Triage<'a> {
             && self.failure_summary().is_none()
         {
             format!(", but node {} is not ready", node.id)
+        } else if self.has_lost_records() {
+            ", but the only copy of some audit records is corrupt or missing".to_owned()
         } else if let Some(problem) = self.detector.first() {
             format!(", but {}", problem.caveat)
         } else if self.is_fully_healthy() && self.is_backup_failing() {
@@ -153,10 +155,11 @@ impl<'a> Triage<'a> {
         }
     }
 
-    /// Returns `true` if every node is ready and healthy, and every Raft group has a working leader.
+    /// Returns `true` if every node is ready and healthy, every Raft group has a working leader, and no
+    /// audit records are lost.
     fn is_fully_healthy(&self) -> bool {
         let are_nodes_healthy = self.unreachable.is_empty() && self.unready.is_empty() && self.failures.is_empty();
-        are_nodes_healthy && self.leaderless.is_empty() && self.unavailable.is_empty()
+        are_nodes_healthy && self.leaderless.is_empty() && self.unavailable.is_empty() && !self.has_lost_records()
     }
 
     fn condition(&self) -> Condition {

@@ -41,11 +41,12 @@ impl ReportRequestV1 {
         });
         let clock = membership.clock_monitor.warning(&*env.clock);
         let clock = clock.map(|warning| format!("node {}: {warning}", membership.options.node));
-        let missing_records = membership.replicas.missing_audit_records();
-        let missing_records =
-            missing_records.iter().map(|missing| format!("node {}: {missing}", membership.options.node));
+        let mut audit_problems = membership.replicas.corrupt_open_segments();
+        audit_problems.extend(membership.replicas.missing_audit_records().iter().map(ToString::to_string));
+        let audit_problems =
+            audit_problems.iter().map(|problem| format!("node {}: {problem}", membership.options.node));
         let warnings = [membership.home_warning(), replica_warning, overload, clock];
-        let warnings = warnings.into_iter().flatten().chain(mismatches).chain(missing_records);
+        let warnings = warnings.into_iter().flatten().chain(mismatches).chain(audit_problems);
         NodeReportV1 {
             node: membership.options.node.0,
             pid: membership.options.pid,

@@ -23,7 +23,7 @@ mod files;
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// The description and examples at the end of `nethical audit fsck --help`.
 pub const EXAMPLES: &str = "An audit log is stored in files called segments. This command makes every node scan its \
-    completed segments for corruption, and waits for the scan to finish. Nodes also scan automatically every six \
+    segments for corruption, and waits for the scan to finish. Nodes also scan automatically every six \
     hours. A node repairs a corrupt segment from another node's copy.\n\n\
     With --data, checks the files of stopped nodes without changing them. A node can start with corrupt segments, and \
     repairs them once it is running.\n\n\

@@ -109,6 +109,11 @@ impl SegmentState {
         self.add_bytes(marker);
     }
 
+    /// Returns the SHA-256 digest of the bytes processed so far.
+    pub(super) fn digest(&self) -> Hash {
+        self.content_hasher.clone().finalize()
+    }
+
     /// Builds the search index and footer that follow the last frame of a full segment.
     pub(super) fn build_index_and_footer(&self) -> (Vec<u8>, SegmentFooter) {
         let index = search::encode(&self.rows, self.meta.first_index, &self.frames);

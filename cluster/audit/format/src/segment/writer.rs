@@ -102,6 +102,17 @@ impl SegmentWriter {
         self.state.bytes - self.pending.len() as u64
     }
 
+    /// Returns the bytes that have not been handed to the caller yet.
+    pub fn pending(&self) -> &[u8] {
+        &self.pending
+    }
+
+    /// Returns the SHA-256 digest of the bytes handed to the caller so far, including the header,
+    /// followed by [`SegmentWriter::pending`].
+    pub fn digest(&self) -> Hash {
+        self.state.digest()
+    }
+
     /// Returns the hashes of this segment's leaves, in order.
     pub fn leaf_hashes(&self) -> &[Hash] {
         &self.state.leaf_hashes

@@ -1,5 +1,5 @@
 //! Tests how a new replica copies segments, including interrupted copies and sources that send bad
-//! data.
+//! data, and how a replica repairs its open segment from another replica.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -18,7 +18,7 @@ use super::*;
 use crate::host::{PeerReplicas, RawRecord};
 use crate::offload::tests::offloaded;
 use crate::tail::Record;
-use crate::warm::tests::{erasure_criteria, maintain, names, open, populated_store, reads_as_written};
+use crate::warm::tests::{erasure_criteria, maintain, names, open, populated_store, reads_as_written, stored};
 
 const LOG: LogId = LogId { group: GroupId(7), era: 1 };
 const SOURCE: NodeId = NodeId(1);
@@ -249,4 +249,62 @@ async fn a_segment_is_fetched_only_if_the_trusted_tree_has_its_leaves() {
     assert_eq!(store.verify_offer(&SegmentOffer { seal: seal.encode(), ..offer }, 0, size, root), None, "other leaves");
     assert_eq!(source.offer(256, size).await.expect("it reads"), None, "the open segment has no file yet");
     assert_eq!(source.read_part(0, [0; 32], 0).await.expect("it reads"), None);
+}
+
+fn open_segment_path() -> String {
+    format!("{}/00000000000000000512.seg", log_dir(LOG))
+}
+
+#[tokio::test]
+async fn any_damage_to_the_open_segment_is_found_and_repaired_in_place() {
+    let peer = Peer::new(open(&populated_store().await).await);
+    let rate_limit = RateLimit { clock: &peer.clock, bytes_per_s: u64::MAX };
+    let disk = populated_store().await;
+    let store = open(&disk).await;
+    let path = open_segment_path();
+    let intact = read_all(&*disk, &path).await.expect("a file");
+    let index = store.inner.lock().open.as_ref().expect("an open segment").writer.index();
+    assert_eq!(store.scrub_open_segment(&rate_limit).await, Some(true));
+
+    // The offsets are in the header, a record, an end marker and the last record.
+    let offsets = [9, 600, index.frames()[1].offset - 1, index.frames_end() - 1];
+    for offset in offsets.map(Some).into_iter().chain([None]) {
+        match offset {
+            Some(offset) => assert!(disk.flip_bits(&path, offset, 1)),
+            None => disk.remove(&path).await.expect("removed"),
+        }
+        assert_eq!(store.scrub_open_segment(&rate_limit).await, Some(false), "{offset:?}");
+        assert!(store.open_segment_damage().is_some(), "{offset:?}");
+
+        store.repair_open_segment(&peer, &rate_limit).await.expect("it is repaired");
+
+        assert_eq!(store.damages(), [], "{offset:?}");
+        assert!(read_all(&*disk, &path).await.expect("a file") == intact, "{offset:?}");
+    }
+
+    store.write_raw_records(&[(&[1; 8], &[2; 8])], &peer.clock).await.expect("written");
+    assert_eq!(store.scrub_open_segment(&rate_limit).await, Some(true), "the writer uses the new file");
+}
+
+#[tokio::test]
+async fn an_altered_body_is_not_written_to_the_open_segment() {
+    let source = open(&populated_store().await).await;
+    let peer = Peer::new(source.clone());
+    let rate_limit = RateLimit { clock: &peer.clock, bytes_per_s: u64::MAX };
+    let disk = populated_store().await;
+    let store = open(&disk).await;
+    for (replica, body) in [(&source, stored(1)), (&store, stored(2))] {
+        replica.write_raw_records(&[(&[1; 8], &body[..])], &peer.clock).await.expect("written");
+    }
+    let path = open_segment_path();
+    let file = disk.open(&path, false).await.expect("a file");
+    file.sync().await.expect("synced");
+    assert!(disk.flip_bits(&path, file.len().await.expect("a length") - 100, 1));
+    let corrupt = read_all(&*disk, &path).await.expect("a file");
+    assert_eq!(store.scrub_open_segment(&rate_limit).await, Some(false));
+
+    let reason = store.repair_open_segment(&peer, &rate_limit).await.expect_err("the digest differs");
+
+    assert_eq!(store.open_segment_damage().map(|damage| damage.last_repair_error), Some(reason));
+    assert!(read_all(&*disk, &path).await.expect("a file") == corrupt);
 }
