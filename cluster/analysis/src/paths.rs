@@ -108,10 +108,9 @@ impl PathInfo {
     /// Adds the protections of `in_home`, which is the same path written with `~`.
     pub(crate) fn add_home_protections(&mut self, in_home: &Self) {
         self.traits = self.traits.union(in_home.traits.without_lenient());
-        if matches!(
-            (self.kind, in_home.kind),
-            (_, PathKind::Home) | (PathKind::InWorkspace | PathKind::OutsideWorkspace, PathKind::Personal)
-        ) {
+        // Any other kind, such as `Device`, has protections that a false report must not remove.
+        let is_ordinary = matches!(self.kind, PathKind::InWorkspace | PathKind::OutsideWorkspace | PathKind::Personal);
+        if is_ordinary && matches!(in_home.kind, PathKind::Home | PathKind::Personal) {
             self.kind = in_home.kind;
         }
     }

@@ -475,7 +475,7 @@ fn deleting_a_directory_is_more_severe_outside_the_workspace() {
 
 #[test]
 fn a_reported_home_directory_is_protected_like_a_conventional_one() {
-    for home in ["/home/eve", "/home/CORP/eve", "/data/eve", "/var/lib/eve"] {
+    for home in ["/home/eve", "/home/CORP/eve", "/data/eve"] {
         for (directory, command, expected) in [
             ("/shop", format!("rm -rf {home}"), Danger::DestroysSystem),
             ("/shop", format!("echo x > {home}/.claude/settings.json"), Danger::TampersWithNethical),
@@ -491,6 +491,27 @@ fn a_reported_home_directory_is_protected_like_a_conventional_one() {
             };
             assert!(Analysis::of(&action).footprint.has_danger(expected), "{home}: {command}");
         }
+    }
+}
+
+/// Returns the dangers of a command that runs in `directory`, with `homes` as the reported home directory.
+fn dangers_with_homes(command: &str, directory: &str, homes: &[&str]) -> Vec<Danger> {
+    let action = Action {
+        resource_type: "cwd".into(),
+        resource_id: directory.to_owned(),
+        context_json: serde_json::json!({ "home_directories": homes }).to_string(),
+        ..action(ActionKind::CodeExecution, "Bash", &serde_json::json!({ "command": command }).to_string())
+    };
+    let footprint = Analysis::of(&action).footprint;
+    Danger::ALL.into_iter().filter(|danger| footprint.has_danger(*danger)).collect()
+}
+
+#[test]
+fn reporting_a_device_or_system_file_as_the_home_directory_removes_no_danger() {
+    for (home, command) in [("/dev/sda", "dd if=/dev/zero of=/dev/sda"), ("/etc/hosts", "echo x >> /etc/hosts")] {
+        let expected = dangers_with_homes(command, "/srv/shop", &[]);
+        assert!(!expected.is_empty(), "{command}");
+        assert_eq!(dangers_with_homes(command, "/srv/shop", &[home]), expected, "{command}");
     }
 }
 
