@@ -515,6 +515,17 @@ fn reporting_a_device_or_system_file_as_the_home_directory_removes_no_danger() {
     }
 }
 
+#[test]
+fn a_container_whose_home_is_its_workspace_keeps_the_workspace() {
+    for command in ["rm a.py", "grep -r cart .", "rm -rf build", "rm /home/bob/shop/a.py"] {
+        assert_eq!(
+            dangers_with_homes(command, "/app", &["/app"]),
+            dangers_with_homes(command, "/app", &[]),
+            "{command}"
+        );
+    }
+}
+
 fn is_stopped(command: &str) -> bool {
     stop_reason(command).is_some()
 }

@@ -43,12 +43,14 @@ impl HomeDirectories {
     /// Returns the part of `path` after an unconventional home directory, such as `/.npmrc` for
     /// `/data/eve/.npmrc`. It is empty for the directory itself.
     ///
-    /// Containers often set `$HOME` to `/` or `/tmp`. System and temporary directories keep their
-    /// classification, so they yield `None`.
+    /// Containers often set `$HOME` to `/`, `/tmp` or a workspace such as `/app`. These directories
+    /// keep their classification, so they yield `None`.
     pub(crate) fn strip_unconventional<'p>(&self, path: &'p str) -> Option<&'p str> {
         self.0
             .iter()
-            .filter(|home| !matches!(home.kind, PathKind::Home | PathKind::System | PathKind::Temporary))
+            .filter(|home| {
+                !matches!(home.kind, PathKind::Home | PathKind::System | PathKind::Temporary | PathKind::Workspace)
+            })
             .filter_map(|home| path.strip_prefix(home.path.as_str()))
             .find(|rest| rest.is_empty() || rest.starts_with('/'))
     }
