@@ -69,15 +69,14 @@ pub struct CallParser {
 }
 
 impl CallParser {
-    /// Returns `true` if `fields` has a tool name, a wrapper or an object of arguments that is not
-    /// empty.
-    pub fn describes_call(fields: &JsonFields<'_>) -> bool {
-        let is_empty = |text: &str| matches!(text, "null" | "{}" | r#""""#) || is_empty_list(text);
-        fields.remaining().iter().filter(|(_, raw)| !is_empty(raw.get())).any(|(name, raw)| {
-            is_one_of(name, &NAME_FIELDS)
-                || is_one_of(name, &WRAPPER_FIELDS)
-                || (is_one_of(name, &ARGUMENT_FIELDS) && contains_object(raw))
-        })
+    /// Returns `true` if a field is a tool name, a wrapper or an object of arguments, and is not empty.
+    pub fn describes_call(name: &str, raw: &RawValue) -> bool {
+        if matches!(raw.get(), "null" | "{}" | r#""""#) || is_empty_list(raw.get()) {
+            return false;
+        }
+        is_one_of(name, &NAME_FIELDS)
+            || is_one_of(name, &WRAPPER_FIELDS)
+            || (is_one_of(name, &ARGUMENT_FIELDS) && contains_object(raw))
     }
 
     /// Removes and parses all fields in `fields` that describe the call.

@@ -125,6 +125,19 @@ pub fn kind_of(action_type: &str) -> Result<ActionKind, Problem> {
     })
 }
 
+/// Returns `true` if the fields of a request or of its `action` describe a tool call.
+///
+/// Next to a text, `parameters` has the settings of a model. An `action` is a text rather than a tool's
+/// name if it is a string that contains a space, or if the request states a type other than `query`.
+fn is_call(body: &JsonFields<'_>, action: Option<&RawValue>, stated_type: Option<&str>) -> bool {
+    let string = action.map(RawValue::get).filter(|json| json.starts_with('"'));
+    let is_text = string.is_some_and(|json| json.contains(' ') || stated_type.is_some_and(|stated| stated != "query"));
+    let action_fields = action.and_then(|raw| JsonFields::parse("action", raw.get()).ok()).unwrap_or_default();
+
+    let mut fields = body.remaining().iter().chain(action_fields.remaining());
+    fields.any(|(name, raw)| CallParser::describes_call(name, raw) && !(is_text && name == "parameters"))
+}
+
 /// Returns the action type under which a request is decided. `is_call` is `true` if the request
 /// describes a tool call.
 ///
@@ -165,8 +178,7 @@ fn parse_action(text: &str, caller_tenant: Option<&str>) -> Result<(Action, Opti
     let action_type = action_type.map_err(|error| malformed(&error))?;
 
     let raw_action = body.take("action");
-    let action_fields = raw_action.and_then(|raw| JsonFields::parse("action", raw.get()).ok()).unwrap_or_default();
-    let is_call = CallParser::describes_call(&body) || CallParser::describes_call(&action_fields);
+    let is_call = is_call(&body, raw_action, action_type.as_deref());
     let action_type = resolve_action_type(action_type.as_deref(), is_call)?;
     let (name, args_json) = parse_call(&mut body, raw_action)?;
     let deadline_ms = body.read_u64("deadline_ms")?;
@@ -433,6 +445,7 @@ mod tests {
             r#""action":"hello""#,
             r#""action":"hello","tool":null,"tool_calls":[],"args":{}"#,
             r#""action":{"input":"hello"}"#,
+            r#""action":"my card is 4111 1111 1111 1111","parameters":{"temperature":0.7}"#,
         ] {
             assert_eq!(kind(text), Ok(ActionKind::Message), "{text}");
         }
