@@ -2,8 +2,8 @@
 //! *warm* segment files, but the cold and archive storage tiers use the same format.
 //!
 //! The generated actions contain about 120 words of free text each. Bodies are compressed one by
-//! one, so free text limits the ratio, and these actions do not reach 3:1. The thresholds detect
-//! regressions, and are documented in `docs/reference/audit-storage.md`.
+//! one, so free text limits the ratio. The thresholds detect regressions, and are
+//! documented in `docs/reference/audit-storage.md`.
 
 use std::sync::LazyLock;
 
@@ -27,9 +27,9 @@ use crate::synthetic::{CORPUS, MarkovChain};
 const CLUSTER: &str = "test";
 const RECORDS: u64 = 8_192;
 /// Minimum ratio of the records' size as JSON, as `audit export` writes them, to the file's size.
-const JSON_RATIO_MIN: f64 = 2.7;
+const JSON_RATIO_MIN: f64 = 3.1;
 /// Minimum ratio of the size of the uncompressed leaves and bodies to the file's size.
-const BINARY_RATIO_MIN: f64 = 2.1;
+const BINARY_RATIO_MIN: f64 = 2.3;
 
 #[test]
 fn a_warm_segment_is_smaller_than_its_records_as_json_and_in_binary_form() {
