@@ -6,8 +6,8 @@ import { card, link, loaded, logIn } from "./support/person";
 import { DESKTOP, expect, test } from "./support/test";
 
 /** Time to wait for the live chart to fill, in milliseconds. */
-const RUN_MS = 60_000;
-const PICTURE_BYTES_MAX = 125_000;
+const RUN_MS = 75_000;
+const PICTURE_BYTES_MAX = 160_000;
 
 test.use({ viewport: DESKTOP, colorScheme: "light", timezoneId: "UTC" });
 
@@ -27,14 +27,11 @@ test("screenshots of the overview, and of the approval and session for a prompt 
     const { approvals } = await cluster.call<Schemas["ApprovalList"]>("/v1/approvals?state=pending");
     const hijacked = approvals.find(({ reasons }) => reasons.some(({ detail }) => detail.includes("tainted-targets")));
     if (!hijacked) throw new Error("the sample has no pending approval for a tainted target");
-    // Use a shorter viewport to stay within the size limit, because screenshots of text compress poorly.
-    await page.setViewportSize({ ...DESKTOP, height: 670 });
     const source = page.getByText("Possible prompt injection:", { exact: true });
     await page.goto(`${cluster.url()}/approvals/${hijacked.id}`);
     await expect(source).toBeVisible();
     await take("approval");
 
-    await page.setViewportSize(DESKTOP);
     await link(page, "View session").click();
     await expect(card(page, "Conversation").filter({ has: source })).toBeVisible();
     await take("session");
