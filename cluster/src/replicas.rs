@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use nethical_audit_store::AuditStore;
-use nethical_audit_store::damage::{Damage, MissingRecords, ONLY_REPLICA, RECOVERY_GUIDE};
+use nethical_audit_store::damage::{Damage, MissingRecords, ONLY_REPLICA, RECOVERY_GUIDE, REPAIR_GUIDE};
 use nethical_audit_store::drop_criteria::DropCriteria;
 use nethical_env::Env;
 use nethical_protocol::control::TenantSpec;
@@ -178,6 +178,28 @@ impl LocalReplicas {
             } else {
                 format!("the replica of partition {problem}; run `nethical audit fsck --status` to follow the repair")
             })
+        };
+        self.audit_stores().into_iter().filter_map(describe).collect()
+    }
+
+    /// Describes each audit log on this node that has corrupt closed segments whose repair has failed.
+    pub(crate) fn corrupt_closed_segments(&self) -> Vec<String> {
+        let describe = |store: Arc<AuditStore>| {
+            let open_segment = store.open_segment_damage().map(|damage| damage.segment);
+            let is_closed = |damage: &Damage| open_segment.as_ref() != Some(&damage.segment);
+            let unrepaired = store.damages().into_iter().filter(|damage| !damage.last_repair_error.is_empty());
+            let segments = match unrepaired.filter(is_closed).count() {
+                0 => return None,
+                1 => "1 closed segment".to_owned(),
+                count => format!("{count} closed segments"),
+            };
+
+            let group = store.log().group;
+            let replica = if self.is_only_replica(group) { ONLY_REPLICA } else { "the replica of partition" };
+            Some(format!(
+                "{replica} {group} cannot repair the corrupt audit records in {segments}; run `nethical audit fsck \
+                 --status`, and see {REPAIR_GUIDE}"
+            ))
         };
         self.audit_stores().into_iter().filter_map(describe).collect()
     }

@@ -435,6 +435,26 @@ fn a_single_node_reports_a_corrupt_open_segment_and_warns_against_a_restart() {
 }
 
 #[test]
+#[ignore = "slow: fills an audit segment"]
+fn slow_a_single_node_reports_a_corrupt_closed_segment() {
+    const LOG: &str = "zoo/node-1/data/audit/00002-1";
+    let cluster = BackedUpCluster::with_layout(&[1], 1, "", None);
+    let has_second_segment = (0..60).any(|_| {
+        cluster.run("nethical load --agents 1000 --rps 0 --in-flight 4 --batch 256 --duration 5");
+        cluster.run(&format!("test $(ls {LOG}/*.seg | wc -l) -gt 1")).0 == 0
+    });
+    assert!(has_second_segment);
+    cluster.run_ok(&format!("printf corrupt | dd of={LOG}/00000000000000000000.seg bs=1 seek=600 conv=notrunc"));
+
+    let (code, printed) = cluster.run("nethical audit fsck");
+    assert_eq!(code, 10, "{printed}");
+    let (code, printed) = cluster.run("nethical status");
+    assert!(code == 10 && printed.contains("corrupt audit records in 1 closed segment"), "{code}: {printed}");
+    assert!(!printed.contains("do not restart") && !printed.contains("add 2 nodes"), "{printed}");
+    assert_eq!(cluster.verdict("other", "read"), "allow");
+}
+
+#[test]
 #[ignore = "slow: waits for replicas to move"]
 fn slow_new_nodes_do_not_hide_the_loss_of_audit_records() {
     let mut cluster = lose_audit_records();

@@ -31,6 +31,9 @@ pub const ONLY_REPLICA: &str = "the only replica of partition";
 /// The procedure that such a warning refers to.
 pub const RECOVERY_GUIDE: &str = "docs/operations/disaster-recovery.md#a-single-node-has-lost-audit-records";
 
+/// The procedure for corrupt closed segments.
+pub const REPAIR_GUIDE: &str = "docs/operations/audit-storage.md#repair-corrupt-segments";
+
 /// Damage entries, keyed by the first leaf index of their segment.
 pub(super) type DamagedSegments = BTreeMap<u64, Damage>;
 

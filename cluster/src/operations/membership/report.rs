@@ -42,6 +42,7 @@ impl ReportRequestV1 {
         let clock = membership.clock_monitor.warning(&*env.clock);
         let clock = clock.map(|warning| format!("node {}: {warning}", membership.options.node));
         let mut audit_problems = membership.replicas.corrupt_open_segments();
+        audit_problems.extend(membership.replicas.corrupt_closed_segments());
         audit_problems.extend(membership.replicas.missing_audit_records().iter().map(ToString::to_string));
         let audit_problems =
             audit_problems.iter().map(|problem| format!("node {}: {problem}", membership.options.node));
