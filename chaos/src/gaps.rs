@@ -15,6 +15,8 @@ use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::load::TENANT;
+
 /// Allowance for commit latency, in nanoseconds. A decision that is made just before a backup may
 /// be committed just after it, and is then missing from the backup. The checks accept the loss of a
 /// decision that was made up to this long before the backup.
@@ -119,7 +121,7 @@ pub fn split_journal(
         if gap.until_ns.is_some_and(|until_ns| decided_ns + COMMIT_LATENCY_NS < until_ns) {
             losses.lost_despite_backup.get_or_insert_with(|| id.to_owned());
         }
-        writeln!(lost, "{}", json!({ "event": "sent", "request_id": request, "tenant": "", "agent": "" }))?;
+        writeln!(lost, "{}", json!({ "event": "sent", "request_id": request, "tenant": TENANT, "agent": "" }))?;
     }
     retained.flush().and(lost.flush())?;
     Ok(Losses { unanswered: unanswered_requests.len() as u64, ..losses })
@@ -204,6 +206,13 @@ mod tests {
         );
         assert_eq!((retained.lines().count(), lost.lines().count()), (3, 1));
         assert!(lost.contains("2.1.10") && !retained.contains("2.1.10"));
+    }
+
+    #[test]
+    fn a_lost_request_names_the_tenant_whose_records_are_compared() {
+        let (_, _, lost) = split_of(&[("2.1.10", 96)]);
+        let request: Value = serde_json::from_str(&lost).expect("one line");
+        assert_eq!(request["tenant"], TENANT);
     }
 
     #[test]

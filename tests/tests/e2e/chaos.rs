@@ -60,6 +60,21 @@ async fn slow_no_decision_is_lost_when_one_of_three_distant_regions_fails() {
 }
 
 #[tokio::test]
+#[ignore = "slow: runs a chaos plan"]
+async fn slow_a_restore_under_load_loses_only_the_decisions_that_it_reports() {
+    let _permit = ClusterPermit::for_nodes(3);
+    let mut plan = plans::find("restore").expect("a built-in plan");
+    plan.round_s = 60;
+    plan.load.rps = 50;
+    plan.steps[0].at_s = 2;
+    let length = Duration::from_secs(plan.round_s);
+    let binary = Some(binary().to_owned());
+    let report = run(Options { plan, length, binary, keep: false }, std::future::pending()).await.expect("a verdict");
+    let tables = report.tables();
+    assert_eq!((report.verdict, report.effective_steps()), (Verdict::Good, 1), "{:?}\n{tables}", report.reasons);
+}
+
+#[tokio::test]
 #[ignore = "slow: floods a cluster"]
 async fn slow_a_small_tenant_is_served_while_another_tenant_floods_the_cluster() {
     let options = ["--region=eu-west-1", "--partitions=12"];
