@@ -30,7 +30,7 @@ AGENTS = 10_000
 #: The actions per second of each phase, and the actions in each request.
 PHASES = {"sustained": (1_000, 1), "peak": (5_000, 50)}
 #: The time that is reserved for starting the cluster and creating the keys, in seconds.
-SETUP_S = 120
+SETUP_S = 140
 #: The time limit for one attempt and for all attempts of a request, in seconds.
 ATTEMPT_S = 6
 DEADLINE_S = 30
@@ -38,6 +38,9 @@ DEADLINE_S = 30
 RETRYABLE = (408, 429)
 #: The connections to each node. Without a limit, a fault makes the script open thousands, and it never catches up.
 CONNECTIONS_MAX = 256
+#: A node runs eight changes at a time for each administrator, so creating the agents' keys in time takes several.
+ADMINISTRATORS = 32
+CHANGES_PER_ADMINISTRATOR = 8
 P95_MS_MAX = 200
 MEMORY_MIB_MAX = 1_024
 
@@ -100,19 +103,30 @@ async def create_keys(nodes, token):
     homes = [{"agents": f"{node.region}.*", "home": node.region} for node in nodes]
     tenant = json.dumps({"tenant": TENANT, "home": nodes[0].region, "agent_homes": homes})
     assert await call(nodes, "PUT", f"/v1/tenants/{TENANT}", token, tenant), "cannot create the tenant"
-    limit = asyncio.Semaphore(256)
+    administrators = asyncio.Queue()
+
+    async def create_with(credential, **fields):
+        response = await call(nodes, "POST", "/v1/keys", credential, json.dumps(fields))
+        assert response, f"cannot create the key {fields['name']}"
+        return json.loads(response)["key"]
+
+    for number in range(ADMINISTRATORS):
+        credential = await create_with(token, name=f"administrator-{number}", role="cluster_admin")
+        for _ in range(CHANGES_PER_ADMINISTRATOR):
+            administrators.put_nowait(credential)
 
     async def create(name, **fields):
-        body = json.dumps({"name": name, "tenant": TENANT} | fields)
-        async with limit:
-            return json.loads(await call(nodes, "POST", "/v1/keys", token, body))
+        credential = await administrators.get()
+        key = await create_with(credential, name=name, tenant=TENANT, **fields)
+        administrators.put_nowait(credential)
+        return key
 
     async def create_agent(number):
         at = number % len(nodes)
         name = f"{nodes[at].region}.{number}"
-        return name, (await create(name, role="agent", agents=[name]))["key"], nodes[at:] + nodes[:at]
+        return name, await create(name, role="agent", agents=[name]), nodes[at:] + nodes[:at]
 
-    return await asyncio.gather(*map(create_agent, range(AGENTS))), (await create("gateway", role="gateway"))["key"]
+    return await asyncio.gather(*map(create_agent, range(AGENTS))), await create("gateway", role="gateway")
 
 
 async def send_load(nodes, agents, gateway_key, phase, seconds, results):
