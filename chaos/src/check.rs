@@ -176,8 +176,8 @@ pub async fn check_after_restore(
     let lost = full_journal.with_extension("lost");
     let restores = fleet.restores.clone();
     let create = |path| File::create(path).map(BufWriter::new);
-    let losses =
-        gaps::split_journal(BufReader::new(File::open(full_journal)?), &restores, create(&retained)?, create(&lost)?)?;
+    let journal = BufReader::new(File::open(full_journal)?);
+    let losses = gaps::split_journal(journal, TENANT, &restores, create(&retained)?, create(&lost)?)?;
     let retained = check_journal(fleet, &retained).await;
     let lost = check_journal(fleet, &lost).await;
     let usage = query_usage(fleet).await;

@@ -15,8 +15,6 @@ use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::load::TENANT;
-
 /// Allowance for commit latency, in nanoseconds. A decision that is made just before a backup may
 /// be committed just after it, and is then missing from the backup. The checks accept the loss of a
 /// decision that was made up to this long before the backup.
@@ -82,10 +80,11 @@ pub struct Losses {
     pub allowed_after_restore: u64,
 }
 
-/// Splits a journal into two. For each decision that was lost in one of the `restores`, writes only
-/// the request to `lost`. All other lines are copied to `retained`.
+/// Splits the journal of `tenant` into two. For each decision that was lost in one of the `restores`,
+/// writes only the request to `lost`. All other lines are copied to `retained`.
 pub fn split_journal(
     journal: impl BufRead,
+    tenant: &str,
     restores: &[Restore],
     mut retained: impl Write,
     mut lost: impl Write,
@@ -121,7 +120,7 @@ pub fn split_journal(
         if gap.until_ns.is_some_and(|until_ns| decided_ns + COMMIT_LATENCY_NS < until_ns) {
             losses.lost_despite_backup.get_or_insert_with(|| id.to_owned());
         }
-        writeln!(lost, "{}", json!({ "event": "sent", "request_id": request, "tenant": TENANT, "agent": "" }))?;
+        writeln!(lost, "{}", json!({ "event": "sent", "request_id": request, "tenant": tenant, "agent": "" }))?;
     }
     retained.flush().and(lost.flush())?;
     Ok(Losses { unanswered: unanswered_requests.len() as u64, ..losses })
@@ -192,7 +191,7 @@ mod tests {
         let journal: String = decisions.iter().map(line).collect();
         let mut retained = Vec::new();
         let mut lost = Vec::new();
-        let losses = split_journal(journal.as_bytes(), &restores("9 actions"), &mut retained, &mut lost)
+        let losses = split_journal(journal.as_bytes(), "t", &restores("9 actions"), &mut retained, &mut lost)
             .expect("a good journal");
         (losses, String::from_utf8(retained).expect("text"), String::from_utf8(lost).expect("text"))
     }
@@ -212,7 +211,7 @@ mod tests {
     fn a_lost_request_names_the_tenant_whose_records_are_compared() {
         let (_, _, lost) = split_of(&[("2.1.10", 96)]);
         let request: Value = serde_json::from_str(&lost).expect("one line");
-        assert_eq!(request["tenant"], TENANT);
+        assert_eq!(request["tenant"], "t");
     }
 
     #[test]
