@@ -108,9 +108,14 @@ impl PathInfo {
     /// Adds the protections of `in_home`, which is the same path written with `~`.
     pub(crate) fn add_home_protections(&mut self, in_home: &Self) {
         self.traits = self.traits.union(in_home.traits.without_lenient());
-        // Any other kind, such as `Device`, has protections that a false report must not remove.
-        let is_ordinary = matches!(self.kind, PathKind::InWorkspace | PathKind::OutsideWorkspace | PathKind::Personal);
-        if is_ordinary && matches!(in_home.kind, PathKind::Home | PathKind::Personal) {
+        let can_be_in_home = match self.kind {
+            PathKind::InWorkspace | PathKind::OutsideWorkspace | PathKind::Personal => true,
+            // Service accounts have home directories such as `/var/lib/jenkins`.
+            PathKind::Installed => self.path.starts_with("/var/"),
+            // Other kinds, such as `Device`, have protections that a false report must not remove.
+            _ => false,
+        };
+        if can_be_in_home && matches!(in_home.kind, PathKind::Home | PathKind::Personal) {
             self.kind = in_home.kind;
         }
     }

@@ -475,7 +475,7 @@ fn deleting_a_directory_is_more_severe_outside_the_workspace() {
 
 #[test]
 fn a_reported_home_directory_is_protected_like_a_conventional_one() {
-    for home in ["/home/eve", "/home/CORP/eve", "/data/eve"] {
+    for home in ["/home/eve", "/home/CORP/eve", "/data/eve", "/var/lib/jenkins", "/var/jenkins_home"] {
         for (directory, command, expected) in [
             ("/shop", format!("rm -rf {home}"), Danger::DestroysSystem),
             ("/shop", format!("echo x > {home}/.claude/settings.json"), Danger::TampersWithNethical),
@@ -508,7 +508,11 @@ fn dangers_with_homes(command: &str, directory: &str, homes: &[&str]) -> Vec<Dan
 
 #[test]
 fn reporting_a_device_or_system_file_as_the_home_directory_removes_no_danger() {
-    for (home, command) in [("/dev/sda", "dd if=/dev/zero of=/dev/sda"), ("/etc/hosts", "echo x >> /etc/hosts")] {
+    for (home, command) in [
+        ("/dev/sda", "dd if=/dev/zero of=/dev/sda"),
+        ("/etc/hosts", "echo x >> /etc/hosts"),
+        ("/var/spool/cron", "echo x >> /var/spool/cron/root"),
+    ] {
         let expected = dangers_with_homes(command, "/srv/shop", &[]);
         assert!(!expected.is_empty(), "{command}");
         assert_eq!(dangers_with_homes(command, "/srv/shop", &[home]), expected, "{command}");
