@@ -170,7 +170,7 @@ fn ruling_for_transform(transform: &Transform, capabilities: &Capabilities) -> R
     if capabilities.transform && is_valid {
         Ok(Ruling::GoWith(transform.value.clone()))
     } else {
-        Err("the arguments must be replaced, but this caller cannot replace them".to_owned())
+        Err("the content must be redacted, but this caller cannot replace it".to_owned())
     }
 }
 
