@@ -436,21 +436,31 @@ fn a_single_node_reports_a_corrupt_open_segment_and_warns_against_a_restart() {
 
 #[test]
 #[ignore = "slow: fills an audit segment"]
-fn slow_a_single_node_reports_a_corrupt_closed_segment() {
+fn slow_a_single_node_reports_a_corrupt_closed_segment_until_a_copy_is_put_back() {
     const LOG: &str = "zoo/node-1/data/audit/00002-1";
-    let cluster = BackedUpCluster::with_layout(&[1], 1, "", None);
+    let mut cluster = BackedUpCluster::with_layout(&[1], 1, "", None);
     let has_second_segment = (0..60).any(|_| {
         cluster.run("nethical load --agents 1000 --rps 0 --in-flight 4 --batch 256 --duration 5");
         cluster.run(&format!("test $(ls {LOG}/*.seg | wc -l) -gt 1")).0 == 0
     });
     assert!(has_second_segment);
-    cluster.run_ok(&format!("printf corrupt | dd of={LOG}/00000000000000000000.seg bs=1 seek=600 conv=notrunc"));
+    let segment = format!("{LOG}/00000000000000000000.seg");
+    cluster.run_ok(&format!("cp {segment} intact.seg"));
+    cluster.run_ok(&format!("printf corrupt | dd of={segment} bs=1 seek=600 conv=notrunc"));
 
     let (code, printed) = cluster.run("nethical audit fsck");
     assert_eq!(code, 10, "{printed}");
     let (code, printed) = cluster.run("nethical status");
     assert!(code == 10 && printed.contains("corrupt audit records in 1 closed segment"), "{code}: {printed}");
     assert!(!printed.contains("do not restart") && !printed.contains("add 2 nodes"), "{printed}");
+    assert_eq!(cluster.verdict("other", "read"), "allow");
+
+    // Follow the advice in docs/operations/audit-storage.md.
+    cluster.machines.kill("zoo");
+    cluster.run_ok(&format!("cp intact.seg {segment}"));
+    cluster.machines.start("zoo", &[1]);
+    cluster.wait_for_output("nethical status -o json", HEALTHY);
+    cluster.run_ok("nethical audit fsck");
     assert_eq!(cluster.verdict("other", "read"), "allow");
 }
 
