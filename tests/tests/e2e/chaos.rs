@@ -72,6 +72,8 @@ async fn slow_a_restore_under_load_loses_only_the_decisions_that_it_reports() {
     let report = run(Options { plan, length, binary, keep: false }, std::future::pending()).await.expect("a verdict");
     let tables = report.tables();
     assert_eq!((report.verdict, report.effective_steps()), (Verdict::Good, 1), "{:?}\n{tables}", report.reasons);
+    let losses = report.results.restored.expect("the results of the restore").losses;
+    assert!(losses.decisions > 0, "the restore lost nothing, so its report was not tested");
 }
 
 #[tokio::test]
