@@ -86,7 +86,7 @@ pub struct Goals {
     /// twice the steady-state p99.
     pub p99_during_moves_ratio_max: Option<f64>,
     /// Maximum time for the cluster to return to normal after a step, in seconds. It is measured
-    /// from the restart of the nodes that were down. Defaults to 30.
+    /// from when the nodes that were down are restarted or resumed. Defaults to 30.
     pub recovery_s_max: Option<f64>,
     /// Maximum percentage by which the achieved rate may differ from the target rate.
     pub rate_deviation_percent_max: Option<f64>,

@@ -44,8 +44,8 @@ pub struct StepResult {
     pub took_effect: bool,
     /// A description of the observed effect, or the reason why the step had no effect.
     pub details: String,
-    /// Seconds from restarting the nodes that were down until the cluster was back to normal.
-    /// `None` if no node was down, or if a node did not come back.
+    /// Seconds from restarting or resuming the nodes that were down until the cluster was back to
+    /// normal. `None` if no node was down, or if a node did not come back.
     pub recovery_s: Option<f64>,
 }
 
@@ -182,7 +182,7 @@ async fn inject(fleet: &mut Fleet, step: &Step, node: Option<u64>) -> anyhow::Re
             faults::kill_and_restart(fleet, &zone, duration).await
         }
         StepKind::NewAddresses => faults::new_addresses(fleet).await,
-        StepKind::Freeze => faults::freeze(fleet, id, duration).await.map(Effect::without_recovery),
+        StepKind::Freeze => faults::freeze(fleet, id, duration).await,
         StepKind::FullDisk => faults::fill_disk(fleet, id, duration).await,
         StepKind::BrokenLink => partial_failures::break_link(fleet, id, step, duration).await,
         StepKind::HungDisk | StepKind::SlowDisk => partial_failures::delay_syncs(fleet, id, step, duration).await,

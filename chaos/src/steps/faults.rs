@@ -58,7 +58,7 @@ pub async fn start(fleet: &mut Fleet, ids: &[u64], description: String) -> anyho
     Ok(wait_for_restart(fleet, ids, description).await)
 }
 
-/// Waits until nodes that have just been started are ready. The outcome is appended to
+/// Waits until nodes that have just been started or resumed are ready. The outcome is appended to
 /// `description`.
 pub async fn wait_for_restart(fleet: &mut Fleet, ids: &[u64], description: String) -> Effect {
     match fleet.wait_for_restart(ids).await {
@@ -95,8 +95,10 @@ pub async fn new_addresses(fleet: &mut Fleet) -> anyhow::Result<Effect> {
     start(fleet, &ids, description).await
 }
 
-/// Suspends a node with SIGSTOP, and resumes it after `duration`.
-pub async fn freeze(fleet: &mut Fleet, id: u64, duration: Duration) -> anyhow::Result<String> {
+/// Suspends a node with SIGSTOP, resumes it after `duration`, and waits until it is ready.
+///
+/// After a long suspension, the node rejects requests until it has contacted the control group again.
+pub async fn freeze(fleet: &mut Fleet, id: u64, duration: Duration) -> anyhow::Result<Effect> {
     let process = fleet.process(id)?;
     process.signal(Signal::STOP)?;
     let was_frozen = wait_until_suspended(process, SIGNAL_TIMEOUT).await;
@@ -107,7 +109,8 @@ pub async fn freeze(fleet: &mut Fleet, id: u64, duration: Duration) -> anyhow::R
     }
     fleet.process(id)?.signal(Signal::CONT)?;
     ensure!(was_frozen, "the process kept running after SIGSTOP");
-    Ok(format!("node {id} was suspended for {} s", duration.as_secs()))
+    let description = format!("node {id} was suspended for {} s", duration.as_secs());
+    Ok(wait_for_restart(fleet, &[id], description).await)
 }
 
 /// Makes a node's file writes fail. The node is expected to exit because of the write errors before

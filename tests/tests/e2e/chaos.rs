@@ -77,6 +77,22 @@ async fn slow_a_restore_under_load_loses_only_the_decisions_that_it_reports() {
 }
 
 #[tokio::test]
+#[ignore = "slow: runs a chaos plan"]
+async fn slow_a_freeze_lasts_until_the_resumed_node_is_ready() {
+    let _permit = ClusterPermit::for_nodes(3);
+    let mut plan = plans::find("freeze").expect("a built-in plan");
+    plan.load.rps = 50;
+    plan.goals.latency_ms_max = None;
+    let length = Duration::from_secs(plan.round_s);
+    let binary = Some(binary().to_owned());
+    let report = run(Options { plan, length, binary, keep: false }, std::future::pending()).await.expect("a verdict");
+    assert_eq!((report.verdict, report.effective_steps()), (Verdict::Good, 2), "{:?}", report.reasons);
+    for step in &report.results.steps {
+        assert!(step.recovery_s.is_some(), "{}", step.details);
+    }
+}
+
+#[tokio::test]
 #[ignore = "slow: floods a cluster"]
 async fn slow_a_small_tenant_is_served_while_another_tenant_floods_the_cluster() {
     let options = ["--region=eu-west-1", "--partitions=12"];
