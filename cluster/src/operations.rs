@@ -5,4 +5,4 @@ pub mod backup;
 pub mod cluster_keys;
 pub(crate) mod configuration;
 pub mod membership;
-pub(crate) mod upgrade;
+pub mod upgrade;

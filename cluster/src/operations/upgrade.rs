@@ -24,8 +24,8 @@ use crate::runtime::saved_version;
 
 /// The handles that finalizing an upgrade needs.
 pub struct Upgrades {
-    pub control: Arc<ControlClient>,
-    pub checksums: Arc<Checksums>,
+    pub(crate) control: Arc<ControlClient>,
+    pub(crate) checksums: Arc<Checksums>,
 }
 
 message! {

@@ -25,7 +25,7 @@ use messages::{
 use rate_limits::RateLimits;
 use volatile_state::PartitionProgress;
 
-pub(crate) mod backup_check;
+pub mod backup_check;
 pub mod change;
 pub(crate) mod compact;
 pub mod messages;

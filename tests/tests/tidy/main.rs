@@ -8,6 +8,7 @@ mod cycles;
 mod documents;
 mod edges;
 mod features;
+mod fuzzed;
 mod ignored;
 mod modules;
 mod purity;
@@ -133,6 +134,11 @@ fn the_readme_and_ci_use_the_same_test_command() {
 fn the_code_map_names_every_crate_and_only_files_that_exist() {
     let exists = |path: &str| Path::new(ROOT).join(path).exists();
     expect_none(documents::code_map_differences(&read("ARCHITECTURE.md"), &edges::manifests(), exists));
+}
+
+#[test]
+fn every_request_between_nodes_is_fuzzed() {
+    expect_none(fuzzed::differences(&read(fuzzed::TARGET_PATH), rust_files()));
 }
 
 #[test]

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
-use nethical_cluster::governance::{admission, agents, approvals, auth, erasure, holds, quota, tenants};
-use nethical_cluster::operations::{backup, membership};
-use nethical_cluster::replicas::{control_sync, repair, split};
+use nethical_cluster::governance::{agents, approvals, auth, bans, erasure, holds, quota, tenants};
+use nethical_cluster::operations::{backup, cluster_keys, membership, upgrade};
+use nethical_cluster::replicas::{checksums, control_sync, repair, split};
 use nethical_cluster::reporting::{notifications, stats};
 use nethical_cluster::runtime::message::Message;
 use nethical_cluster::{audit, route, runtime};
@@ -120,7 +120,6 @@ fn raft_samples() -> Vec<Vec<u8>> {
 
 fn peer_message(bytes: &[u8]) -> bool {
     decode_as!(bytes:
-        admission::bans::BansV1,
         agents::messages::AgentRequestV1,
         agents::messages::AgentsRequestV1,
         agents::messages::CheckHomesRequestV1,
@@ -131,17 +130,17 @@ fn peer_message(bytes: &[u8]) -> bool {
         approvals::messages::HookEventRequestV1,
         approvals::messages::ResolveApprovalRequestV1,
         approvals::messages::TargetsRequestV1,
+        audit::key_rotation::messages::SigningKeyRequestV1,
         audit::proofs::messages::CosignRequestV1,
         audit::proofs::messages::CoverRequestV1,
         audit::proofs::messages::PublishedRequestV1,
         audit::proofs::messages::WitnessesRequestV1,
         audit::reader::messages::CommittedRequestV1,
-        audit::reader::messages::LeavesRequestV1,
         audit::reader::messages::DecryptBodiesRequestV1,
+        audit::reader::messages::LeavesRequestV1,
         audit::reader::messages::RecordsRequestV1,
         audit::reader::messages::RevealRequestV1,
         audit::reader::messages::SearchRequestV1,
-        audit::key_rotation::messages::SigningKeyRequestV1,
         audit::segment_writer::SegmentPartRequestV1,
         audit::segment_writer::SegmentRequestV1,
         audit::storage::messages::FsckRequestV1,
@@ -149,29 +148,40 @@ fn peer_message(bytes: &[u8]) -> bool {
         auth::tickets::RedeemRequestV1,
         backup::messages::BackupChecksRequestV1,
         backup::messages::ProgressRequestV1,
+        bans::table::BansV1,
+        checksums::ChecksumRequestV1,
+        checksums::CompareRequestV1,
+        cluster_keys::FetchKeysRequestV1,
+        cluster_keys::RotateHomeKeyRequestV1,
+        cluster_keys::SyncKeysRequestV1,
+        control_sync::backup_check::AwaitBackupRequestV1,
         control_sync::messages::ChangeRequestV1,
         control_sync::messages::ChangeResponseV1,
         control_sync::messages::FetchControlRequestV1,
         control_sync::messages::FetchControlResponseV1,
+        control_sync::messages::PendingAcksRequestV1,
         erasure::messages::CountRecordsRequestV1,
         erasure::messages::ErasuresRequestV1,
         erasure::messages::KekRequestV1,
         holds::messages::HasActedRequestV1,
         holds::messages::HeldAgentsRequestV1,
         holds::messages::HoldAgentRequestV1,
+        holds::messages::OffenderHoldRequestV1,
         membership::messages::BootstrapRequestV1,
+        membership::messages::BootstrappedRequestV1,
         membership::messages::ConfirmClockRequestV1,
+        membership::messages::JoinRequestV2,
         membership::messages::PeerPollRequestV1,
         membership::messages::PeerPollResponseV1,
-        membership::messages::JoinRequestV2,
+        membership::messages::ProbeRequestV1,
         membership::messages::ReplicasRequestV1,
         membership::messages::SettingsRequestV1,
         membership::messages::TopologyRequestV1,
         notifications::messages::CursorsRequestV1,
         notifications::messages::NoticeRequestV1,
+        quota::charge::ChargeRequestV1,
         quota::messages::CountersRequestV1,
         quota::messages::LeaseRequestV1,
-        quota::charge::ChargeRequestV1,
         quota::messages::LeaseTotalsRequestV1,
         quota::messages::RecallRequestV1,
         quota::messages::SettleRequestV1,
@@ -186,15 +196,16 @@ fn peer_message(bytes: &[u8]) -> bool {
         runtime::bootstrap::BootstrapRecordV1,
         runtime::node_report::ReportRequestV1,
         split::messages::BackedUpRequestV1,
+        split::messages::ControlStateCopyRequestV1,
         split::messages::ReleaseRequestV1,
         split::messages::ReleasedPageRequestV1,
-        split::messages::ControlStateCopyRequestV1,
+        stats::aggregates::AggregatesRequestV1,
+        stats::aggregates::HourRequestV1,
         stats::alarms::AlarmsRequestV1,
         stats::messages::RefusalsRequestV1,
         stats::privacy::bound::BoundedAggregatesRequestV1,
-        stats::aggregates::HourRequestV1,
-        stats::aggregates::AggregatesRequestV1,
         tenants::deletion::RemainingAgentsRequestV1,
+        upgrade::VersionRequestV1,
     )
 }
 
