@@ -16,7 +16,7 @@ pub fn differences(target: &str, files: &[Source]) -> Vec<String> {
     let mut complaints = Vec::new();
     for request in cluster_files.iter().flat_map(|file| request_types(&file.text)) {
         if !paths.iter().any(|path| path.ends_with(&format!("::{request}"))) {
-            complaints.push(format!("{TARGET_PATH}: `peer_message` does not decode {request}"));
+            complaints.push(format!("{TARGET_PATH}: `peer_decoders` omits {request}"));
         }
     }
     for module in paths.iter().flat_map(|path| path.rsplit("::").skip(1)) {
@@ -27,9 +27,9 @@ pub fn differences(target: &str, files: &[Source]) -> Vec<String> {
     complaints
 }
 
-/// Returns the paths of the types that the function `peer_message` lists.
+/// Returns the paths of the types that the function `peer_decoders` lists.
 fn decoded_paths(target: &str) -> Vec<&str> {
-    let body = target.lines().skip_while(|line| !line.starts_with("fn peer_message")).take_while(|line| *line != "}");
+    let body = target.lines().skip_while(|line| !line.starts_with("fn peer_decoders")).take_while(|line| *line != "}");
     body.filter_map(|line| line.trim().strip_suffix(',')).collect()
 }
 
@@ -43,7 +43,7 @@ fn request_types(text: &str) -> impl Iterator<Item = &str> {
 fn a_missing_request_and_a_renamed_module_are_reported() {
     let table = "rpcs! {\n    Bans;\n    1: ListV1 => BansV1;\n    2 via Never: LiftV1 => ();\n}";
     let files = [Source::new("cluster/src/bans.rs", table)];
-    let target = |paths: &str| format!("fn peer_message() {{\n{paths}\n}}");
+    let target = |paths: &str| format!("fn peer_decoders() {{\n{paths}\n}}");
     assert_eq!(differences(&target("bans::ListV1,\nbans::LiftV1,"), &files), [""; 0]);
 
     let complaints = differences(&target("admission::ListV1,"), &files);

@@ -1,5 +1,7 @@
 //! Fuzzes the decoding of frames and of the client, Raft and peer messages that they contain.
 
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 
 use nethical_cluster::governance::{agents, approvals, auth, bans, erasure, holds, quota, tenants};
@@ -20,13 +22,15 @@ use crate::{Target, fixtures};
 
 pub const TARGET: Target = Target {
     bytes_max: FRAME_BYTES_MAX,
-    seeds: || decoder::seeds(DECODERS),
-    run: |input| decoder::run(DECODERS, input),
+    seeds: || decoder::seeds(&DECODERS),
+    run: |input| decoder::run(&DECODERS, input),
 };
+
+static DECODERS: LazyLock<Vec<Decoder>> = LazyLock::new(|| BASE_DECODERS.into_iter().chain(peer_decoders()).collect());
 
 /// Only the first decoder parses complete frames. The others parse a frame's body, which a node
 /// decodes after it has verified the frame's checksum.
-const DECODERS: &[Decoder] = &[
+const BASE_DECODERS: [Decoder; 3] = [
     Decoder {
         operation: "decoding a frame",
         fix_checksums: no_checksums,
@@ -44,12 +48,6 @@ const DECODERS: &[Decoder] = &[
         fix_checksums: no_checksums,
         decode: raft_message,
         samples: raft_samples,
-    },
-    Decoder {
-        operation: "decoding a peer message",
-        fix_checksums: no_checksums,
-        decode: peer_message,
-        samples: peer_samples,
     },
 ];
 
@@ -118,8 +116,21 @@ fn raft_samples() -> Vec<Vec<u8>> {
     vec![AppendV1 { group: 2, target: 1, vote, prev, entries, commit: prev }.to_bytes().to_vec()]
 }
 
-fn peer_message(bytes: &[u8]) -> bool {
-    decode_as!(bytes:
+/// Creates one decoder for each listed type. A node decodes a message as only one type, so the cost
+/// limit applies to each type separately.
+macro_rules! decoder_per_type {
+    ($($message:ty),* $(,)?) => {
+        vec![$(Decoder {
+            operation: concat!("decoding ", stringify!($message)),
+            fix_checksums: no_checksums,
+            decode: |bytes| decode_as!(bytes: $message),
+            samples: || peer_samples().into_iter().filter(|sample| <$message>::from_bytes(sample).is_ok()).collect(),
+        }),*]
+    };
+}
+
+fn peer_decoders() -> Vec<Decoder> {
+    decoder_per_type!(
         agents::messages::AgentRequestV1,
         agents::messages::AgentsRequestV1,
         agents::messages::CheckHomesRequestV1,
