@@ -40,8 +40,11 @@ fn after_the_runbook_a_stolen_node_opens_no_new_backup_and_authenticates_nowhere
     machines
         .wait_for_output(r#"nethical node list -o json | grep -c '"state": "up"' | sed 's/$/ members/'"#, "4 members");
     machines.wait_for_output("nethical node forget 3 && echo removed", "removed");
+    // Leaders may still be moving. If a rotation fails after it has started, its recovery key is kept,
+    // so each attempt needs a new file.
     machines.wait_for_output(
-        "nethical cluster rotate-keys --new-ca new-ca.pem --new-recovery-key new-key",
+        "key=$(mktemp -u key-XXXXXX) && nethical cluster rotate-keys --new-ca new-ca.pem --new-recovery-key $key \
+         && mv $key new-key",
         "a restore now needs",
     );
     machines.wait_for_output("nethical node token create --region eu-west-1 >token && echo confirmed", "confirmed");
