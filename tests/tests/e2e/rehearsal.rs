@@ -117,10 +117,12 @@ fn a_second_cluster_from_one_init_directory_has_a_new_identity_and_refuses_the_o
     // Node 1 lists only the keys of reachable nodes, and may reconnect to node 2 some time after
     // node 2 is ready.
     let started_at = Instant::now();
-    while identity(&cluster) != real && started_at.elapsed() < WAIT {
+    let mut restarted = identity(&cluster);
+    while restarted != real && started_at.elapsed() < WAIT {
         pause(Duration::from_millis(200));
+        restarted = identity(&cluster);
     }
-    assert_eq!(identity(&cluster), real);
+    assert_eq!(restarted, real);
     assert_eq!(cluster.cli(2, &["audit", "verify"]).expect("it runs").0, 0);
 }
 
