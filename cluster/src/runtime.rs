@@ -14,7 +14,7 @@ pub mod host_status;
 pub mod identity;
 pub mod initial_members;
 pub(crate) mod key_file;
-mod leader_searches;
+pub(crate) mod leader_searches;
 pub mod live_keyring;
 pub(crate) mod log_time;
 mod marzullo;

@@ -13,11 +13,10 @@ use nethical_protocol::time;
 use crate::audit::reader::AuditReader;
 use crate::audit::storage::AuditStorage;
 use crate::control::state::cache::ControlCache;
-use crate::control::state::view::Tenant;
 use crate::decide::keys::EncryptionKeys;
 use crate::governance::agents::Agents;
 use crate::replicas::LocalReplicas;
-use crate::replicas::control_sync::{ControlClient, propagate};
+use crate::replicas::control_sync::ControlClient;
 use crate::runtime::api::Handlers;
 use crate::runtime::options::Options;
 use crate::runtime::problem::not_found;
@@ -78,16 +77,6 @@ pub fn register(erasure: &Arc<Erasure>, handlers: &mut Handlers) {
             legal_holds::lift(erasure, &caller.author(), id, caller.resolve_person("by", body.by)?).await
         })
         .on(|erasure, _, GetRetention { query }| legal_holds::retention_view(erasure, query.tenant));
-}
-
-/// Looks up a tenant by name. If this node does not know the tenant, it first fetches the latest
-/// control state.
-async fn find_tenant(erasure: &Erasure, name: &str) -> Result<Arc<Tenant>, Problem> {
-    let is_known = erasure.control_cache.view().tenant(name).is_some();
-    if !is_known {
-        propagate::catch_up(&erasure.control).await;
-    }
-    erasure.control_cache.tenant(name)
 }
 
 /// Validates a request for a legal hold, and sets the hold. In the spec, an empty name or a time of

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hex::FromHex;
 
 use nethical_policy::digest_of;
-use nethical_policy::layer::{Layered, has_base_directive};
+use nethical_policy::layer::Layered;
 use nethical_protocol::api::*;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::control::{ControlAck, TenantSpec};
@@ -20,7 +20,6 @@ use crate::control::state::{ControlCommandV1, invalid};
 use crate::replicas::control_sync::ControlClient;
 use crate::replicas::control_sync::change::commit;
 use crate::replicas::control_sync::messages::ControlChangeV1;
-use crate::replicas::control_sync::propagate;
 use crate::runtime::api::Handlers;
 use crate::runtime::topology::TopologyWatch;
 use replay::{activation, explain};
@@ -95,10 +94,6 @@ async fn store(
     tenant: Option<String>,
     text: String,
 ) -> Result<StoredPolicy, Problem> {
-    // A layer that names no base inherits the base of the active bundle.
-    if !has_base_directive(&text) {
-        catch_up(&policies).await?;
-    }
     let text = expand_layer(&policies, tenant.as_deref(), &text)?;
     let digest = hex::encode(digest_of(&text));
     let base = Layered::split(&text).base;
@@ -113,11 +108,6 @@ async fn put(
     text: String,
 ) -> Result<Activation, Problem> {
     let tenant = query.tenant.as_deref();
-    // Both the activation checks and a layer that names no base depend on the active bundle.
-    let needs_active_bundle = !query.force || !has_base_directive(&text);
-    if needs_active_bundle {
-        catch_up(&policies).await?;
-    }
     let text = expand_layer(&policies, tenant, &text)?;
     let replay = assess_activation(&policies, tenant, Candidate::Text(&text), query.force).await?;
     Ok(Activation { ack: commit_change(policies, caller, query.tenant, BundleChangeV1::Put(text)).await?, replay })
@@ -131,9 +121,6 @@ async fn activate(
     query: ActivateQuery,
 ) -> Result<Activation, Problem> {
     let tenant = query.tenant.as_deref();
-    if !query.force {
-        catch_up(&policies).await?;
-    }
     let replay = assess_activation(&policies, tenant, Candidate::Stored(&digest), query.force).await?;
     let digest = parse_digest(&digest)?;
     Ok(Activation {
@@ -145,11 +132,7 @@ async fn activate(
 /// Activates the previous bundle. It reports the effects like any activation, but no check can
 /// refuse it, so that it remains usable in an emergency.
 async fn rollback(policies: Arc<Policies>, caller: Arc<Caller>, tenant: Option<String>) -> Result<Activation, Problem> {
-    let is_current = propagate::catch_up(&policies.control).await;
-    let mut replay = assess_activation(&policies, tenant.as_deref(), Candidate::Rollback, true).await?;
-    if !is_current {
-        replay.message += "; this report may be outdated, because this node could not confirm which policy was active";
-    }
+    let replay = assess_activation(&policies, tenant.as_deref(), Candidate::Rollback, true).await?;
     Ok(Activation { ack: commit_change(policies, caller, tenant, BundleChangeV1::Rollback).await?, replay })
 }
 
@@ -176,9 +159,8 @@ pub(crate) async fn assess_activation(
     candidate: Candidate<'_>,
     force: bool,
 ) -> Result<ReplaySummary, Problem> {
-    // Looking up a stored bundle may update this node's view, so do that first.
     let stored = match candidate {
-        Candidate::Stored(digest) => stored_text(policies, tenant, digest).await?,
+        Candidate::Stored(digest) => get_stored(policies, tenant, digest)?.effective_text,
         Candidate::Text(_) | Candidate::Rollback => String::new(),
     };
     let view = policies.control_cache.view();
@@ -197,15 +179,6 @@ pub(crate) async fn assess_activation(
         activation::check(policies, tenant, valid_bundle).await?
     };
     Ok(layering::summarize(replaced, text, summary))
-}
-
-/// Returns the text of a stored bundle. If the bundle is not found, it catches up and looks again,
-/// because another node may have just stored it.
-async fn stored_text(policies: &Policies, tenant: Option<&str>, digest: &str) -> Result<String, Problem> {
-    if get_stored(policies, tenant, digest).is_err() {
-        catch_up(policies).await?;
-    }
-    Ok(get_stored(policies, tenant, digest)?.effective_text)
 }
 
 /// Applies a change to the bundles of `tenant`, or to the cluster's bundles if `tenant` is `None`.
@@ -244,15 +217,6 @@ async fn commit_change(
         }
     };
     commit(policies.control.clone(), caller, request).await
-}
-
-/// Waits until this node knows which bundles are active. Otherwise a layer could inherit an outdated
-/// base, and so remove a base that was just activated through another node.
-async fn catch_up(policies: &Policies) -> Result<(), Problem> {
-    if propagate::catch_up(&policies.control).await {
-        return Ok(());
-    }
-    Err(Problem::new(Code::NotReady, "this node cannot confirm which policy is active; try again").retry_after_ms(500))
 }
 
 /// Returns the text of the bundle for a submitted layer.

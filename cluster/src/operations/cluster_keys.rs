@@ -28,8 +28,8 @@ use crate::control::state::{ControlCommandV1, invalid};
 use crate::governance::auth::{Auth, sessions};
 use crate::operations::backup::repository::{BackupResult, Repository};
 use crate::replicas::control_sync::ControlClient;
+use crate::replicas::control_sync::barrier;
 use crate::replicas::control_sync::change::{await_revision, submit_change, submit_change_as};
-use crate::replicas::control_sync::propagate::{catch_up, latest_topology};
 use crate::runtime::api::Handlers;
 use crate::runtime::message::message;
 use crate::runtime::rpc::{REQUEST_TIMEOUT, rpcs};
@@ -132,7 +132,8 @@ impl FetchKeysRequestV1 {
 impl SyncKeysRequestV1 {
     async fn handle(self, keys: Arc<ClusterKeys>, from: NodeId) -> SyncKeysResponseV1 {
         keys.fetch_from(from).await;
-        catch_up(&keys.control).await;
+        // After a failure, the response shows which keys are not active here yet.
+        let _ = barrier::catch_up(&keys.control).await;
         keys.adopt_records().await;
 
         let shared = &keys.control.keyring.latest().shared;
@@ -294,7 +295,9 @@ impl ClusterKeys {
         recovery_public_key: Option<[u8; KEY_BYTES]>,
     ) -> Result<u32, Problem> {
         let _generating = self.generation_lock.lock().await;
-        let topology = latest_topology(&self.control).await?;
+        // The request may come from another node, so it has not passed the read barrier.
+        barrier::catch_up(&self.control).await?;
+        let topology = self.control.topology.latest();
         let holders = key_holders(&topology, home);
         // The keys of another home may have been lost with its nodes, which must not prevent this rotation.
         self.adopt_records().await;
@@ -429,7 +432,7 @@ async fn rotate_all_keys(
     let _rotating = keys.rotation_lock.try_lock().map_err(|_| invalid("another rotation is in progress"))?;
 
     // A node that is still a member would receive the new keys.
-    let topology = latest_topology(&keys.control).await?;
+    let topology = keys.control.topology.latest();
     if let Some(member) = topology.current_members().find(|member| member.state == MemberState::Leaving) {
         return Err(invalid(format!("node {} is still leaving; wait until it has left, or forget it", member.node)));
     }
@@ -454,7 +457,10 @@ async fn rotate_all_keys(
             .extend(problem.map(|message| format!("the backup key of home {home} may not have changed: {message}")));
     }
 
-    catch_up(&keys.control).await;
+    // Other nodes have committed the records of the homes' keys.
+    if let Err(problem) = barrier::catch_up(&keys.control).await {
+        problems.push(format!("the new keys may not be in the backup yet: {}", problem.detail));
+    }
     if let Err(error) = keys.back_up_records().await {
         problems.push(format!("the new keys are not in the backup yet: {error}"));
     }

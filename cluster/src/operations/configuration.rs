@@ -18,7 +18,6 @@ use crate::governance::policy::Policies;
 use crate::replicas::control_sync::ControlClient;
 use crate::replicas::control_sync::change::commit;
 use crate::replicas::control_sync::messages::ControlChangeV1;
-use crate::replicas::control_sync::propagate::latest_topology;
 use crate::reporting::notifications::Notifications;
 use crate::runtime::api::Handlers;
 
@@ -43,7 +42,6 @@ pub fn register(configurations: &Arc<ConfigurationServices>, handlers: &mut Hand
     handlers
         .for_feature(configurations)
         .on(async |services, _, ExportConfiguration {}| {
-            latest_topology(&services.control).await?;
             export::configuration(&services.control.control_cache.view(), &services.notifications)
         })
         .on(|services, caller, ApplyConfiguration { body }| Box::pin(apply(services, caller, body)));
@@ -57,7 +55,7 @@ async fn apply(
     caller: Arc<Caller>,
     request: ApplyRequest,
 ) -> Result<ApplyResult, Problem> {
-    let topology = latest_topology(&services.control).await?;
+    let topology = services.control.topology.latest();
     let (steps, kept) = plan::plan(&services, &caller, topology, &request).await?;
 
     let clock = &services.control.env.clock;

@@ -15,7 +15,6 @@ use crate::replicas::checksums::Checksums;
 use crate::replicas::control_sync::ControlClient;
 use crate::replicas::control_sync::change::commit;
 use crate::replicas::control_sync::messages::ControlChangeV1;
-use crate::replicas::control_sync::propagate::latest_topology;
 use crate::replicas::leaders::CALL_TIMEOUT;
 use crate::runtime::api::Handlers;
 use crate::runtime::message::message;
@@ -87,7 +86,7 @@ impl VersionRequestV1 {
 /// checksums agree. If no member supports a newer version, only reports the data that is still being
 /// converted.
 async fn finalize(upgrades: Arc<Upgrades>, caller: Arc<Caller>, dry_run: bool) -> Result<UpgradeStatus, Problem> {
-    let topology = latest_topology(&upgrades.control).await?;
+    let topology = upgrades.control.topology.latest();
     let nodes = query_versions(&upgrades, topology.version).await?;
     if nodes.iter().all(|(_, node)| node.supported.newest <= topology.version) {
         return Ok(UpgradeStatus { version: topology.version, unchanged: true, pending: pending_items(nodes) });

@@ -26,6 +26,7 @@ use rate_limits::RateLimits;
 use volatile_state::PartitionProgress;
 
 pub mod backup_check;
+pub(crate) mod barrier;
 pub mod change;
 pub(crate) mod compact;
 pub mod messages;
@@ -62,6 +63,8 @@ pub struct ControlClient {
     pub revision_announced: Notify,
     /// See [`Validator::unreserved_semaphore`].
     pub(crate) validation_semaphore: tokio::sync::Mutex<()>,
+    /// Limits the read barriers of this node to one fetch at a time.
+    pub(crate) barrier_semaphore: tokio::sync::Mutex<()>,
 }
 
 impl ControlClient {

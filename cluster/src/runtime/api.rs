@@ -17,15 +17,14 @@ use futures::future::BoxFuture;
 use nethical_audit::publish::Resource;
 use nethical_protocol::action::Action;
 use nethical_protocol::api::{
-    ConfirmClock, ConfirmDisks, GetBackup, GetCaller, GetStatus, ListLogins, ListMembers, ListTasks, Operation,
-    RefusedCall, RequestOutcomes, Route,
+    Availability, GetCaller, GetStatus, ListMembers, Operation, RefusedCall, RequestOutcomes, Route,
 };
 use nethical_protocol::control::Proof;
 use nethical_protocol::control::caller::{Caller, Role};
 use nethical_protocol::decision::dry_run::DryRunAnswer;
 use nethical_protocol::decision::usage::UsageReport;
 use nethical_protocol::decision::{ActionOutcome, ItemAnswer, Settlement};
-use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::hook::UsageStatus;
 use nethical_protocol::ids::{DecisionId, GroupId};
 use nethical_protocol::probe;
@@ -132,8 +131,14 @@ pub trait Service: Send + Sync + 'static {
     /// # Errors
     /// Returns `unauthenticated` if the credential is unknown, revoked or expired. Returns
     /// `control-group-unreachable` if this node has had no contact with the control group for too
-    /// long. The node may then have missed revocations, so it rejects all callers.
+    /// long, or `not-ready` if it has had none since it started. The node may then have missed
+    /// revocations, so it rejects all callers.
     fn identify(&self, proof: &Proof) -> Result<Caller, Problem>;
+    /// Catches up with the control group if this node is too far out of date to authenticate callers.
+    ///
+    /// # Errors
+    /// Returns `no-quorum` if that does not succeed.
+    fn restore_contact(&self) -> ServiceFuture<'_, ()>;
     /// Like [`Service::identify`], but uses this node's last known credentials even if they are
     /// stale. A recently revoked credential may be accepted, so use this only for routes for which
     /// [`is_served_in_outage`] returns `true`.
@@ -198,16 +203,26 @@ pub trait Service: Send + Sync + 'static {
 }
 
 /// Returns `true` if a node serves `route` to callers with `role` even when it has lost contact with
-/// the control group and may have missed revocations.
-///
-/// All callers may learn their own identity and why other requests are failing. The admin token may
-/// also inspect the members and the backup, and confirm what a restarted cluster cannot verify.
+/// the control group and may have missed revocations. See [`Availability::Recovery`].
 pub fn is_served_in_outage(route: &Route, role: Role) -> bool {
-    let for_all = [GetStatus::ROUTE, GetCaller::ROUTE, ListLogins::ROUTE];
-    let for_recovery =
-        [ListMembers::ROUTE, ListTasks::ROUTE, GetBackup::ROUTE, ConfirmDisks::ROUTE, ConfirmClock::ROUTE];
-    let is_listed = |routes: &[Route]| routes.iter().any(|listed| listed.name == route.name);
-    is_listed(&for_all) || (role == Role::Root && is_listed(&for_recovery))
+    route.availability == Availability::Recovery && (route.permission.is_none() || role == Role::Root)
+}
+
+/// Whether an operation saw the latest control state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Freshness {
+    /// It saw every change that was committed before the request arrived.
+    Current,
+    /// The node could not reach the control group, and used its last known control state.
+    PossiblyStale,
+}
+
+/// The response to an operation, together with the freshness of the control state that it is based on.
+pub struct Served<T> {
+    /// The handler's response.
+    pub response: T,
+    /// The result of the read barrier.
+    pub freshness: Freshness,
 }
 
 impl dyn Service {
@@ -216,11 +231,11 @@ impl dyn Service {
     ///
     /// # Errors
     /// Returns `unauthenticated` or `forbidden` if the caller may not perform the operation, and
-    /// `not-found` if the operation refers to another tenant's record. Errors from the operation's
-    /// handler are passed through.
+    /// `not-found` if the operation refers to another tenant's record. Errors from
+    /// [`Handlers::execute`] are passed through.
     pub async fn call<O: Operation>(&self, caller: &Arc<Caller>, operation: O) -> Result<O::Response, Problem> {
-        let response = self.call_erased(caller, Box::new(operation)).await?;
-        Ok(*response.downcast().expect("an operation returns its own response type"))
+        let served = self.call_erased(caller, Box::new(operation)).await?;
+        Ok(*served.response.downcast().expect("an operation returns its own response type"))
     }
 
     /// Like `call`, but for an operation of any type. It returns the same errors.
@@ -228,11 +243,10 @@ impl dyn Service {
         &self,
         caller: &Arc<Caller>,
         mut operation: Box<dyn ErasedOperation>,
-    ) -> Result<ErasedResponse, Problem> {
+    ) -> Result<Served<ErasedResponse>, Problem> {
         let route = operation.route();
         match self.check_not_revoked(caller) {
-            Err(problem)
-                if problem.code == Code::ControlGroupUnreachable && is_served_in_outage(route, caller.role) => {}
+            Err(problem) if problem.code.class() == Class::Retry && is_served_in_outage(route, caller.role) => {}
             result => result?,
         }
         if let Some(record) = operation.check_permission(caller)? {
@@ -276,7 +290,11 @@ pub trait ErasedOperation: Send {
     /// Calls [`Operation::authorize`].
     fn check_permission(&mut self, caller: &Caller) -> Result<Option<DecisionId>, Problem>;
     /// Calls [`Handlers::execute`].
-    fn start(self: Box<Self>, handlers: &Handlers, caller: &Arc<Caller>) -> ServiceFuture<'static, ErasedResponse>;
+    fn start(
+        self: Box<Self>,
+        handlers: &Handlers,
+        caller: &Arc<Caller>,
+    ) -> ServiceFuture<'static, Served<ErasedResponse>>;
 }
 
 impl<O: Operation> ErasedOperation for O {
@@ -288,19 +306,34 @@ impl<O: Operation> ErasedOperation for O {
         self.authorize(caller)
     }
 
-    fn start(self: Box<Self>, handlers: &Handlers, caller: &Arc<Caller>) -> ServiceFuture<'static, ErasedResponse> {
-        let response = handlers.execute(caller, *self);
-        Box::pin(async move { Ok(Box::new(response.await?) as ErasedResponse) })
+    fn start(
+        self: Box<Self>,
+        handlers: &Handlers,
+        caller: &Arc<Caller>,
+    ) -> ServiceFuture<'static, Served<ErasedResponse>> {
+        let served = handlers.execute(caller, *self);
+        Box::pin(async move {
+            let Served { response, freshness } = served.await?;
+            Ok(Served { response: Box::new(response) as ErasedResponse, freshness })
+        })
     }
 }
 
-type Handler<O> = Box<dyn Fn(Arc<Caller>, O) -> ServiceFuture<'static, <O as Operation>::Response> + Send + Sync>;
+type Handler<O> = Arc<dyn Fn(Arc<Caller>, O) -> ServiceFuture<'static, <O as Operation>::Response> + Send + Sync>;
 
-/// Maps the name of each API operation to its handler. Each feature registers its own handlers.
+/// Brings this node's control state up to date, as far as an operation's [`Availability`] requires.
+pub type ReadBarrier = Box<dyn Fn(Availability) -> ServiceFuture<'static, Freshness> + Send + Sync>;
+
+/// The dispatcher, which maps the name of each API operation to its handler. Each feature registers its
+/// own handlers.
+///
+/// Every operation passes the [`ReadBarrier`] first, so a handler can read this node's copy of the
+/// control state and of the topology directly.
 #[derive(Default)]
 pub struct Handlers {
     by_name: BTreeMap<&'static str, Box<dyn Any + Send + Sync>>,
     topology: Option<Arc<TopologyWatch>>,
+    read_barrier: Option<ReadBarrier>,
 }
 
 impl Handlers {
@@ -311,8 +344,8 @@ impl Handlers {
     ///
     /// Until then, the node serves only its status, the member list and the caller's identity.
     /// These help an operator find out what the node is waiting for.
-    pub fn once_joined(topology: Arc<TopologyWatch>) -> Self {
-        Self { by_name: BTreeMap::new(), topology: Some(topology) }
+    pub fn new(topology: Arc<TopologyWatch>, read_barrier: ReadBarrier) -> Self {
+        Self { by_name: BTreeMap::new(), topology: Some(topology), read_barrier: Some(read_barrier) }
     }
 
     /// Starts registering handlers that receive `feature` as their first argument.
@@ -321,13 +354,35 @@ impl Handlers {
     }
 
     /// Executes an operation that has already been authorized.
-    pub fn execute<O: Operation>(&self, caller: &Arc<Caller>, operation: O) -> ServiceFuture<'static, O::Response> {
-        match self.find(&O::ROUTE) {
-            Ok(handler) => {
-                let handler: &Handler<O> = handler.downcast_ref().expect("operations have unique names");
-                handler(caller.clone(), operation)
+    ///
+    /// # Errors
+    /// Returns `not-ready` if this node has not joined its cluster, `no-quorum` if the operation does
+    /// not pass the read barrier, and any error of the handler.
+    pub fn execute<O: Operation>(
+        &self,
+        caller: &Arc<Caller>,
+        operation: O,
+    ) -> ServiceFuture<'static, Served<O::Response>> {
+        let handler: Handler<O> = match self.find(&O::ROUTE) {
+            Ok(handler) => Arc::clone(handler.downcast_ref().expect("operations have unique names")),
+            Err(problem) => return Box::pin(std::future::ready(Err(problem))),
+        };
+        let read_barrier = self.pass_read_barrier(O::ROUTE.availability);
+        let caller = caller.clone();
+        Box::pin(async move {
+            let freshness = read_barrier.await?;
+            match handler(caller, operation).await {
+                Ok(response) => Ok(Served { response, freshness }),
+                Err(problem) => Err(qualify_error(problem, freshness)),
             }
-            Err(problem) => Box::pin(std::future::ready(Err(problem))),
+        })
+    }
+
+    fn pass_read_barrier(&self, availability: Availability) -> ServiceFuture<'static, Freshness> {
+        match &self.read_barrier {
+            Some(read_barrier) => read_barrier(availability),
+            // The scripted service of the listeners' tests has no control state.
+            None => Box::pin(std::future::ready(Ok(Freshness::Current))),
         }
     }
 
@@ -347,6 +402,16 @@ impl Handlers {
     }
 }
 
+/// Replaces `not-found` with a retryable error if this node's control state may be stale, because the item
+/// may then exist after all.
+fn qualify_error(problem: Problem, freshness: Freshness) -> Problem {
+    if problem.code != Code::NotFound || freshness == Freshness::Current {
+        return problem;
+    }
+    let detail = format!("{}, but this node cannot reach the control group to confirm that", problem.detail);
+    Problem::new(Code::NoQuorum, detail).retry_after_ms(500)
+}
+
 /// Registers the handlers of one feature.
 pub struct Registration<'a, F> {
     handlers: &'a mut Handlers,
@@ -361,7 +426,7 @@ impl<F: Send + Sync + 'static> Registration<'_, F> {
         R: Future<Output = Result<O::Response, Problem>> + Send + 'static,
     {
         let feature = self.feature.clone();
-        let handler: Handler<O> = Box::new(move |caller, request| handler(feature.clone(), caller, request).boxed());
+        let handler: Handler<O> = Arc::new(move |caller, request| handler(feature.clone(), caller, request).boxed());
         self.handlers.by_name.insert(O::ROUTE.name, Box::new(handler));
         self
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use nethical_protocol::ids::GroupId;
 
 /// Time without contact after which a node is unreachable. It spans two probes.
-pub(super) const UNREACHABLE_AFTER: Duration = Duration::from_secs(2);
+pub(crate) const UNREACHABLE_AFTER: Duration = Duration::from_secs(2);
 /// Time after the last failed attempt at which a search for a leader is forgotten.
 const SEARCH_EXPIRES_AFTER: Duration = Duration::from_secs(5);
 

@@ -48,7 +48,7 @@ use crate::operations::membership::{self, Membership};
 use crate::operations::upgrade::{self, Upgrades};
 use crate::replicas::LocalReplicas;
 use crate::replicas::checksums::{self, Checksums};
-use crate::replicas::control_sync::{self, ControlClient};
+use crate::replicas::control_sync::{self, ControlClient, barrier};
 use crate::replicas::repair::{self, LogRepair};
 use crate::replicas::split::{self, Splits};
 use crate::reporting::notifications::{self, Notifications};
@@ -56,7 +56,7 @@ use crate::reporting::report::{self, Reports};
 use crate::reporting::stats::{self, Stats};
 use crate::route::{self, Decider, Router};
 use crate::runtime::address_book::AddressBook;
-use crate::runtime::api::Handlers;
+use crate::runtime::api::{Handlers, ReadBarrier};
 use crate::runtime::backup_state::BackupState;
 use crate::runtime::host_status::HostStatus;
 use crate::runtime::live_keyring::LiveKeyring;
@@ -186,8 +186,8 @@ impl NodeHandles {
             address_book = AddressBook { uses: env, topology; defaults: learned; }
             rpc = Rpc { uses: env, options, topology; defaults: handlers, monitoring_since, leader_searches, peers; }
             supervision = Supervision { uses: env, options, topology, keyring; defaults: tasks; }
-            control_cache = ControlCache { uses: env, options, keyring, compile_cache; defaults: contact, view,
-                snapshot_loader, revision; }
+            control_cache = ControlCache { uses: env, options, keyring, compile_cache; defaults: contact, fetches,
+                view, snapshot_loader, revision; }
             keys = EncryptionKeys { uses: env, options; owns: kek_store, process_random; defaults: encrypted_bodies; }
             detector = ExternalDetector { uses: env, options, topology, compile_cache, control_cache; defaults: permits,
                 health; }
@@ -199,7 +199,7 @@ impl NodeHandles {
             repair = LogRepair { uses: env, options, topology, rpc, replicas; defaults: salvages; }
             control = ControlClient { uses: env, options, topology, keyring, compile_cache, clock_monitor, rpc,
                 control_cache, replicas; defaults: requested_tenants, partition_progress, rate_limits, page_source,
-                tenant_requested, revision_announced, validation_semaphore; }
+                tenant_requested, revision_announced, validation_semaphore, barrier_semaphore; }
             reader = AuditReader { uses: env, options, topology, compile_cache, rpc, control_cache, keys, replicas;
                 owns: index_cache, text_indexes; defaults: committed_sizes; }
             signer = CheckpointSigner { uses: options, control_cache, backup; owns: key_store; defaults: cosigner; }
@@ -296,7 +296,10 @@ impl NodeHandles {
     /// Builds the service that the client listeners use. It contains the API handlers of all
     /// subsystems, plus any handlers that `register_extra` registers.
     pub fn service(&self, register_extra: impl FnOnce(&mut Handlers)) -> ClusterService {
-        let mut handlers = Handlers::once_joined(self.topology.clone());
+        let control = self.control.clone();
+        let read_barrier: ReadBarrier =
+            Box::new(move |availability| Box::pin(barrier::pass(control.clone(), availability)));
+        let mut handlers = Handlers::new(self.topology.clone(), read_barrier);
         reader::register(&self.reader, &mut handlers);
         proofs::register(&self.proofs, &mut handlers);
         key_rotation::register(&self.rotation, &mut handlers);

@@ -29,6 +29,7 @@ use crate::governance::approvals::{Approvals, hook_history};
 use crate::governance::auth::{Auth, credentials, sessions, tickets};
 use crate::governance::quota::{self, Quota};
 use crate::operations::membership::Membership;
+use crate::replicas::control_sync::barrier;
 use crate::reporting::stats::Stats;
 use crate::route::Decider;
 use crate::runtime::api::{Handlers, HookEvent, Service, ServiceFuture};
@@ -126,6 +127,16 @@ impl Service for ClusterService {
 
     fn identify(&self, proof: &Proof) -> Result<Caller, Problem> {
         credentials::identify(&self.auth, proof)
+    }
+
+    fn restore_contact(&self) -> ServiceFuture<'_, ()> {
+        async move {
+            if self.auth.control_cache.view_for_admission().is_ok() {
+                return Ok(());
+            }
+            barrier::catch_up(&self.auth.control).await
+        }
+        .boxed()
     }
 
     fn identify_as_last_known(&self, proof: &Proof) -> Option<Caller> {

@@ -30,9 +30,8 @@ test("a tenant's operator sees an outage warning within 15 s of quorum loss", as
     expect.poll(status, { timeout: 15_000 }).toMatchObject(outage),
   ]);
 
-  await expect(() =>
-    expect(cluster.call("/v1/limits", undefined, key)).rejects.toThrow("control-group-unreachable"),
-  ).toPass({
+  // Wait until the node can no longer verify credentials. Holds are listed until then.
+  await expect(() => expect(cluster.call("/v1/holds", undefined, key)).rejects.toThrow("no-quorum")).toPass({
     timeout: 30_000,
   });
   expect(await status()).toMatchObject(outage);

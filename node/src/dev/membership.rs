@@ -78,7 +78,7 @@ impl DevCluster {
     async fn find_available_node(&self, except: Option<u64>) -> anyhow::Result<(AdminClient, MemberList)> {
         for layout in self.layouts().filter(|layout| Some(layout.id) != except) {
             let admin = layout.admin(Some(self.token()?))?;
-            let request = admin.prepare(&ListMembers {}).with_timeout(LIST_TIMEOUT);
+            let request = admin.prepare(&ListMembers {}).with_timeout(LIST_TIMEOUT).probe();
             if let Ok(member_list) = request.json::<MemberList>().await
                 && matches!(member_state(&member_list, layout.id), Some(MemberState::Up | MemberState::Draining))
             {

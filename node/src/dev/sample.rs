@@ -270,7 +270,7 @@ impl Sample {
     async fn call<O: Operation>(&self, operation: O) -> Option<O::Response> {
         let mut failure = anyhow::anyhow!("the cluster has no node");
         for (_, admin) in self.nodes.iter().cycle().take(ATTEMPTS_MAX) {
-            match Box::pin(admin.prepare(&operation).json::<O::Response>()).await {
+            match Box::pin(admin.prepare(&operation).probe().json::<O::Response>()).await {
                 Ok(response) => return Some(response),
                 Err(error) => failure = error,
             }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use nethical_cluster::runtime::api::{ErasedOperation, ErasedResponse, Service};
+use nethical_cluster::runtime::api::{ErasedOperation, ErasedResponse, Served, Service};
 use nethical_protocol::action::Action;
 use nethical_protocol::api::{Operation, RefusedCall};
 use nethical_protocol::control::caller::{Caller, Permission, Role};
@@ -244,12 +244,12 @@ impl Authorized {
     /// Returns `forbidden` if the caller's address is blocked, `overloaded` if the wait times out, or
     /// any error from the service's `call` method.
     pub async fn call<O: Operation>(&self, operation: O) -> Result<O::Response, Problem> {
-        let response = self.call_erased(Box::new(operation)).await?;
-        Ok(*response.downcast().expect("an operation returns its own response type"))
+        let served = self.call_erased(Box::new(operation)).await?;
+        Ok(*served.response.downcast().expect("an operation returns its own response type"))
     }
 
     /// Like [`Authorized::call`], but for an operation of any type. It returns the same errors.
-    pub async fn call_erased(&self, operation: Box<dyn ErasedOperation>) -> Result<ErasedResponse, Problem> {
+    pub async fn call_erased(&self, operation: Box<dyn ErasedOperation>) -> Result<Served<ErasedResponse>, Problem> {
         self.check_address(self.origin.address)?;
         let route = operation.route();
         let _permit = self.admission.operations.admit(&self.caller, route).await?;

@@ -15,10 +15,11 @@ operations! {
     ///
     /// Risk scores and counts keep changing while you page through the list, so an agent may appear
     /// on two pages or on none.
-    ListAgents: GET "/v1/agents" query: AgentQuery, -> AgentList, Read in (query.tenant);
+    ListAgents: GET "/v1/agents" query: AgentQuery, -> AgentList, Read in (query.tenant), served in Outage;
 
     /// Show an agent's state.
-    GetAgent: GET "/v1/agents/{tenant}/{agent}" (tenant: String, agent: String) -> AgentView, Read in (tenant);
+    GetAgent: GET "/v1/agents/{tenant}/{agent}" (tenant: String, agent: String) -> AgentView, Read in (tenant),
+        served in Outage;
 }
 
 /// The current state of an agent, with its risk score and action counts.

@@ -11,7 +11,7 @@ operations! {
     /// List alarms about anomalous behaviour across many agents, oldest first.
     ///
     /// Alarms do not affect verdicts.
-    ListAlarms: GET "/v1/alarms" query: AlarmQuery, -> AlarmList, Read in (query.tenant);
+    ListAlarms: GET "/v1/alarms" query: AlarmQuery, -> AlarmList, Read in (query.tenant), served in Outage;
 }
 
 /// Query parameters for listing alarms.

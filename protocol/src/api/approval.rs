@@ -17,10 +17,12 @@ operations! {
     ///
     /// The list contains summaries. Get an approval by its id to see the action's arguments. If the
     /// actions are large, a page can be shorter than `limit` although more approvals follow.
-    ListApprovals: GET "/v1/approvals" query: ApprovalQuery, -> ApprovalList, Review in (query.tenant);
+    ListApprovals: GET "/v1/approvals" query: ApprovalQuery, -> ApprovalList, Review in (query.tenant),
+        served in Outage;
 
     /// Show an approval and the exact action under review.
-    GetApproval: GET "/v1/approvals/{decision_id}" (decision_id: DecisionId) -> ApprovalView, Review in [decision_id];
+    GetApproval: GET "/v1/approvals/{decision_id}" (decision_id: DecisionId) -> ApprovalView, Review in [decision_id],
+        served in Outage;
 
     /// Approve an action.
     ///
@@ -29,13 +31,13 @@ operations! {
     ///
     /// If an approval is answered more than once, the first answer takes precedence.
     ApproveAction: POST "/v1/approvals/{decision_id}/approve" (decision_id: DecisionId)
-        body: Json ApproveRequest, -> ApprovalView, Approve in [decision_id];
+        body: Json ApproveRequest, -> ApprovalView, Approve in [decision_id], served in Outage;
 
     /// Deny an action.
     ///
     /// If an approval is answered more than once, the first answer takes precedence.
     DenyAction: POST "/v1/approvals/{decision_id}/deny" (decision_id: DecisionId)
-        body: Json DenyRequest, -> ApprovalView, Approve in [decision_id];
+        body: Json DenyRequest, -> ApprovalView, Approve in [decision_id], served in Outage;
 }
 
 /// A request to approve an escalated action.

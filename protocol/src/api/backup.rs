@@ -13,7 +13,7 @@ operations! {
     ///
     /// With `wait`, a response with `ok: true` confirms that the backup contains all decisions and
     /// administrative operations that were acknowledged before the call.
-    GetBackup: GET "/v1/backup" query: BackupQuery, -> BackupStatus, Read in cluster;
+    GetBackup: GET "/v1/backup" query: BackupQuery, -> BackupStatus, Read in cluster, served in Recovery;
 
     /// Allow restarted partitions to resume decisions when the backup is unreachable.
     ///
@@ -22,14 +22,14 @@ operations! {
     /// this request, you confirm that no data directory was replaced, and the comparison is
     /// skipped. The request is refused if an older copy has already been detected. A restarted
     /// cluster accepts only the admin token, and only for recovery, until it resumes decisions.
-    ConfirmDisks: POST "/v1/cluster/confirm/disks" -> Confirmed, Operate in cluster;
+    ConfirmDisks: POST "/v1/cluster/confirm/disks" -> Confirmed, Operate in cluster, served in Recovery;
 
     /// Allow partitions to resume decisions after a large forward clock jump.
     ///
     /// The caller confirms that the nodes' clocks are correct, although they are far ahead of the
     /// latest timestamp in the Raft log (log time). Log time then advances to match the clocks, and
     /// cannot be moved back afterwards.
-    ConfirmClock: POST "/v1/cluster/confirm/clock" -> Confirmed, Operate in cluster;
+    ConfirmClock: POST "/v1/cluster/confirm/clock" -> Confirmed, Operate in cluster, served in Recovery;
 }
 
 /// Query parameters for the backup status.

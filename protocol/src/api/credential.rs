@@ -39,12 +39,12 @@ operations! {
     /// Show the caller's identity and permissions, as seen by this node.
     ///
     /// A caller without a credential has the role `public`.
-    GetCaller: GET "/v1/whoami" -> WhoAmI, Open in any;
+    GetCaller: GET "/v1/whoami" -> WhoAmI, Open in any, served in Recovery;
 
     /// List the identity providers that users can log in with.
     ///
     /// `nethical auth login` uses this list.
-    ListLogins: GET "/v1/login" -> LoginProviderList, Open in any;
+    ListLogins: GET "/v1/login" -> LoginProviderList, Open in any, served in Recovery;
 
     /// List the trusted token issuers, with the status of their signing keys on this node.
     ListIssuers: GET "/v1/issuers" -> IssuerList, Operate in cluster;

@@ -20,10 +20,11 @@ operations! {
     "audit";
 
     /// Search the audit entries of all partitions, newest first by default.
-    ListEntries: GET "/v1/audit/entries" query: EntryQuery, -> EntryPage, Read in (query.tenant);
+    ListEntries: GET "/v1/audit/entries" query: EntryQuery, -> EntryPage, Read in (query.tenant), served in Outage;
 
     /// Show one audit entry.
-    GetEntry: GET "/v1/audit/entries/{decision_id}" (decision_id: DecisionId) -> EntryView, Read in [decision_id];
+    GetEntry: GET "/v1/audit/entries/{decision_id}" (decision_id: DecisionId) -> EntryView, Read in [decision_id],
+        served in Outage;
 
     /// Show an unmasked audit entry, and record who viewed it.
     ///
@@ -38,7 +39,8 @@ operations! {
     /// The receipt shows that the decision is included in a published checkpoint, which is a signed
     /// statement of the log's size and root hash. Every replica that stores the decision also signs
     /// the checkpoint.
-    GetReceipt: GET "/v1/audit/receipts/{decision_id}" (decision_id: DecisionId) -> ReceiptView, Read in [decision_id];
+    GetReceipt: GET "/v1/audit/receipts/{decision_id}" (decision_id: DecisionId) -> ReceiptView, Read in [decision_id],
+        served in Outage;
 
     /// Get a range of audit records exactly as stored.
     ///

@@ -20,33 +20,35 @@ operations! {
 
     /// List the active holds (kill switches), including automatic holds and holds on individual
     /// agents.
-    ListHolds: GET "/v1/holds" query: HoldQuery, -> HoldList, Read in (query.tenant);
+    ListHolds: GET "/v1/holds" query: HoldQuery, -> HoldList, Read in (query.tenant), served in Outage;
 
     /// Place a hold (kill switch), which blocks or restricts all actions in a scope.
     ///
     /// If no agent in the scope has ever submitted an action, the request fails with 404
     /// `hold-target-not-found`, unless `allow_unmatched` is true.
     PlaceHold: POST "/v1/holds" body: Json HoldSpec, -> HoldView,
-        Hold in (body.scope), pending if |view| view.ack.is_pending();
+        Hold in (body.scope), pending if |view| view.ack.is_pending(), served in Outage;
 
     /// Lift the hold (kill switch) on a scope, such as an agent, a tool or a tenant.
     ///
     /// Returns 409 `not-held` if the scope has no hold.
     LiftHold: DELETE "/v1/holds" body: Json HoldSpec, -> HoldView,
-        Hold in (body.scope), pending if HoldView::awaits_release;
+        Hold in (body.scope), pending if HoldView::awaits_release, served in Outage;
 
     /// Quarantine an agent.
     ///
     /// If the agent has never submitted an action, the request fails with 404
     /// `hold-target-not-found`, unless `allow_unmatched` is true.
     QuarantineAgent: POST "/v1/agents/{tenant}/{agent}/quarantine" (tenant: String, agent: String)
-        body: OptionalJson AgentHoldRequest, -> HoldView, Hold in (tenant), pending if |view| view.ack.is_pending();
+        body: OptionalJson AgentHoldRequest, -> HoldView, Hold in (tenant), pending if |view| view.ack.is_pending(),
+        served in Outage;
 
     /// Release an agent from quarantine.
     ///
     /// Returns 409 `not-held` if there is no hold on the agent.
     ReleaseAgent: POST "/v1/agents/{tenant}/{agent}/release" (tenant: String, agent: String)
-        body: OptionalJson AgentHoldRequest, -> HoldView, Hold in (tenant), pending if HoldView::awaits_release;
+        body: OptionalJson AgentHoldRequest, -> HoldView, Hold in (tenant), pending if HoldView::awaits_release,
+        served in Outage;
 
     /// List the automatic quarantine rules, starting with the cluster-wide rules.
     ListQuarantineRules: GET "/v1/quarantine-rules" -> Vec<QuarantineSpec>, Read in any;

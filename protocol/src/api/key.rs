@@ -13,7 +13,7 @@ operations! {
     "audit";
 
     /// List the public keys that verify audit checkpoints.
-    GetVerifierKeys: GET "/v1/audit/keys" -> VerifierKeys, Read in any;
+    GetVerifierKeys: GET "/v1/audit/keys" -> VerifierKeys, Read in any, served in Outage;
 
     /// Rotate the cluster's signing key for audit logs, or the cosigning key of one node.
     ///

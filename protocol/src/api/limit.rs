@@ -39,7 +39,8 @@ operations! {
     ///
     /// If `agent` is given, only the counters that apply to that agent are returned. If `user` is
     /// given, the counters of that user are returned.
-    GetLimitUsage: GET "/v1/limits/usage" query: UsageQuery, -> Vec<LimitUsage>, Read in (query.tenant);
+    GetLimitUsage: GET "/v1/limits/usage" query: UsageQuery, -> Vec<LimitUsage>, Read in (query.tenant),
+        served in Outage;
 }
 
 /// Query parameters for creating or replacing a limit.

@@ -13,7 +13,7 @@ operations! {
     "administration";
 
     /// List the cluster's members and the partitions that are moving between them.
-    ListMembers: GET "/v1/members" -> MemberList, Read in cluster;
+    ListMembers: GET "/v1/members" -> MemberList, Read in cluster, served in Recovery;
 
     /// Drain a member, so that it leads no partitions and can be stopped.
     ///
@@ -54,13 +54,13 @@ operations! {
     /// List the background tasks of all nodes.
     ///
     /// The request can be sent to any node.
-    ListTasks: GET "/v1/tasks" -> TaskList, Read in cluster;
+    ListTasks: GET "/v1/tasks" -> TaskList, Read in cluster, served in Recovery;
 
     /// Restart a background task on a member.
     ///
     /// Tasks that write files cannot be restarted.
     RestartTask: POST "/v1/members/{node}/restart-task" (node: NodeId) body: Json RestartTaskRequest, -> TaskView,
-        Operate in cluster;
+        Operate in cluster, served in Outage;
 }
 
 /// A request body that selects whether a change is applied or only validated.

@@ -24,6 +24,10 @@
 //! | `any` | In any tenant. Either all callers get the same response, or the handler filters it. |
 //!
 //! An operation declared as `Open in any` requires no credential.
+//!
+//! By default, a node executes an operation only after it has caught up with the control group. An
+//! operation that must work without that group ends with `, served in Outage` or
+//! `, served in Recovery`; see [`Availability`].
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -53,6 +57,8 @@ pub struct Route {
     pub permission: Option<Permission>,
     /// The kind of request body.
     pub body: BodyKind,
+    /// Whether the route works while the control group has no quorum.
+    pub availability: Availability,
     /// Adds the operation's parameters, body and responses to an OpenAPI description.
     pub describe: fn(&mut Description),
 }
@@ -64,6 +70,27 @@ impl Route {
         (self.describe)(&mut description);
         description
     }
+}
+
+/// The name of the HTTP header that marks a response as possibly stale. Its value is `true`.
+pub const STALE_HEADER: &str = "nethical-stale";
+
+/// What a node does with an operation if it cannot catch up with the control group. A response that it
+/// sends nevertheless has the header [`STALE_HEADER`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Availability {
+    /// The operation fails with `no-quorum`.
+    Quorum,
+    /// The node uses its last known control state, so that the partitions that still make decisions can be
+    /// inspected and stopped. The operation fails with `no-quorum` if the node has had no control state
+    /// since it started, or if it can no longer verify the caller's credential.
+    Outage,
+    /// The node always executes the operation, which is needed to diagnose or end an outage. It accepts
+    /// the last known admin keys, or any last known credential if the operation is public.
+    Recovery,
+    /// The route is not an operation, and passes no read barrier itself. Decisions are protected by the
+    /// revocation bound, and streams read the control state by calling operations.
+    NoBarrier,
 }
 
 /// The kind of request body that a route accepts.
@@ -271,7 +298,8 @@ macro_rules! operations {
         $(#[doc = $doc:literal])+
         $name:ident: $method:ident $path:literal $(($($parameter:ident: $parameter_type:ty),+))?
         $(query: $query:ty,)? $(body: $kind:ident $body:ty,)? -> $response:ty,
-        $permission:ident in $scope:tt $(, status $status:literal)? $(, pending if $is_pending:expr)?;
+        $permission:ident in $scope:tt $(, status $status:literal)? $(, pending if $is_pending:expr)?
+        $(, served in $availability:ident)?;
     )+) => {
         $(
             $(#[doc = $doc])+
@@ -307,6 +335,7 @@ macro_rules! operations {
                         path: $path,
                         permission: $crate::permission!($permission),
                         body: [$(BodyKind::$kind,)? BodyKind::None][0],
+                        availability: [$(Availability::$availability,)? Availability::Quorum][0],
                         describe: |description| {
                             $($(description.path::<$parameter_type>(stringify!($parameter));)+)?
                             $(description.query::<$query>();)?

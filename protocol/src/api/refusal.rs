@@ -12,7 +12,7 @@ operations! {
     ///
     /// Each node keeps its most recent refusals in memory until it restarts. The content of the
     /// requests is not recorded.
-    ListRefusals: GET "/v1/refusals" query: RefusalQuery, -> RefusalList, Read in (query.tenant);
+    ListRefusals: GET "/v1/refusals" query: RefusalQuery, -> RefusalList, Read in (query.tenant), served in Outage;
 }
 
 /// Maximum number of characters of the agent's name that are recorded for a refused request.

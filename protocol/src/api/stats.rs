@@ -21,7 +21,7 @@ operations! {
     ///
     /// The numbers come from hourly aggregates, so the period is extended at both ends to whole
     /// hours. Each audit entry is counted in the hour in which that entry was recorded.
-    GetStats: GET "/v1/stats" query: StatsQuery, -> StatsView, Read in (query.tenant);
+    GetStats: GET "/v1/stats" query: StatsQuery, -> StatsView, Read in (query.tenant), served in Outage;
 
     /// Count a tenant's decisions with differential privacy.
     ///

@@ -12,7 +12,7 @@ operations! {
     /// Every credential can see `condition` and `summary`. The other fields require permission to
     /// read the whole cluster. A node that has lost quorum still responds, and authenticates
     /// callers against its last known credentials.
-    GetStatus: GET "/v1/status" -> ClusterStatus, Open in any;
+    GetStatus: GET "/v1/status" -> ClusterStatus, Open in any, served in Recovery;
 }
 
 /// The results of one request, as they count towards a tenant's service level. Errors of the

@@ -21,7 +21,7 @@ operations! {
         body: Json ApproveTargetsRequest, -> NewTargets, Grant in [decision_id];
 
     /// List the approved targets that have not expired, or the targets that observe mode proposes.
-    ListTargets: GET "/v1/approved-targets" query: TargetQuery, -> TargetList, Read in (query.tenant);
+    ListTargets: GET "/v1/approved-targets" query: TargetQuery, -> TargetList, Read in (query.tenant), served in Outage;
 
     /// Approve a proposed target, or renew an approved one.
     AcceptTarget: POST "/v1/approved-targets/{id}/accept" (id: String) query: TenantQuery,
@@ -32,7 +32,7 @@ operations! {
     /// No action that is submitted after the response uses the target. If the approval that created
     /// it is still unused, it is closed too.
     RevokeTarget: DELETE "/v1/approved-targets/{id}" (id: String) query: TenantQuery, -> RevokedTarget,
-        Approve in (query.tenant);
+        Approve in (query.tenant), served in Outage;
 }
 
 /// A request to approve targets.

@@ -12,7 +12,8 @@ pub trait Execute: Service {
     /// Executes an operation with all permissions. If the operation names a person, that name is
     /// accepted without verification.
     fn execute<O: Operation>(&self, operation: O) -> ServiceFuture<'static, O::Response> {
-        self.handlers().execute(&Arc::new(Caller::root(DEVELOPER)), operation)
+        let served = self.handlers().execute(&Arc::new(Caller::root(DEVELOPER)), operation);
+        Box::pin(async move { Ok(served.await?.response) })
     }
 }
 

@@ -2,6 +2,7 @@
 //! copy is.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -28,10 +29,54 @@ pub struct ControlCache {
     pub compile_cache: Arc<CompileCache>,
     /// Tracks when this node last reached the control group.
     pub contact: ControlContact,
+    pub fetches: FetchCounters,
     pub(crate) view: RwLock<Arc<ControlView>>,
     /// The chunks of a snapshot that have arrived so far. The lock is held while a page is applied.
     pub(crate) snapshot_loader: Mutex<SnapshotLoader>,
     pub(crate) revision: watch::Sender<ControlRevision>,
+}
+
+/// Numbers this node's fetches from the control group, starting at 1, so that a read can wait for a
+/// fetch that started after it.
+#[derive(Default)]
+pub struct FetchCounters {
+    started: AtomicU64,
+    /// The latest fetch that brought this node up to date.
+    completed: AtomicU64,
+    /// The latest fetch that a read has given up waiting for.
+    missed: AtomicU64,
+}
+
+impl FetchCounters {
+    /// Returns the number that the next fetch will get.
+    pub fn next_number(&self) -> u64 {
+        self.started.load(Ordering::SeqCst) + 1
+    }
+
+    /// Returns the number of a fetch that is about to be sent.
+    pub fn start(&self) -> u64 {
+        self.started.fetch_add(1, Ordering::SeqCst) + 1
+    }
+
+    /// Records that this node has applied everything that the fetch `number` reported.
+    pub fn record_completed(&self, number: u64) {
+        self.completed.fetch_max(number, Ordering::SeqCst);
+    }
+
+    /// Records that a read has given up waiting for the fetch `number`.
+    pub fn record_missed(&self, number: u64) {
+        self.missed.fetch_max(number, Ordering::SeqCst);
+    }
+
+    /// Returns `true` if the fetch `number` or a later one has completed.
+    pub fn has_completed(&self, number: u64) -> bool {
+        self.completed.load(Ordering::SeqCst) >= number
+    }
+
+    /// Returns `true` from the moment that a read gives up, until this node has caught up again.
+    pub fn is_stale(&self) -> bool {
+        !self.has_completed(self.missed.load(Ordering::SeqCst))
+    }
 }
 
 impl ControlCache {
@@ -111,10 +156,15 @@ impl ControlCache {
     /// Returns the error for an unknown tenant. If this node is out of date, the tenant may exist
     /// after all, so the error tells the caller to retry.
     pub fn unknown_tenant_error(&self, name: &str) -> Problem {
-        match self.check_caught_up() {
-            Ok(()) => Problem::new(Code::UnknownTenant, format!("there is no tenant {name:?}")),
-            Err(stale_error) => stale_error,
+        if let Err(stale_error) = self.check_caught_up() {
+            return stale_error;
         }
+        if self.fetches.is_stale() {
+            let detail =
+                format!("this node knows of no tenant {name:?}, but cannot reach the control group to confirm that");
+            return Problem::new(Code::NoQuorum, detail).retry_after_ms(500);
+        }
+        Problem::new(Code::UnknownTenant, format!("there is no tenant {name:?}"))
     }
 
     /// Checks that an unknown tenant may be created automatically.

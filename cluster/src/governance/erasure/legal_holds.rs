@@ -17,7 +17,7 @@ use nethical_protocol::settings::retention::{LegalHoldSpec, LegalScope};
 use crate::control::state::ControlCommandV1;
 use crate::control::state::legal_holds::{LegalHoldLiftedV1, LegalHoldV1};
 use crate::control::state::view::ControlView;
-use crate::governance::erasure::{Erasure, erase, find_tenant, request};
+use crate::governance::erasure::{Erasure, erase, request};
 use crate::replicas::control_sync::change::{self, pseudonymize_legal_hold};
 use crate::replicas::control_sync::messages::ControlChangeV1;
 use crate::runtime::problem::not_found;
@@ -31,7 +31,7 @@ const VIEWS_MAX: usize = 1_000;
 
 /// Sets a legal hold. Repeating the request returns the existing hold.
 pub async fn set(erasure: Arc<Erasure>, by: &Author, spec: LegalHoldSpec) -> Result<LegalHoldView, Problem> {
-    let tenant = find_tenant(&erasure, &spec.tenant).await?;
+    let tenant = erasure.control_cache.tenant(&spec.tenant)?;
     let requested = pseudonymize_legal_hold(&tenant, spec)?;
     let ack =
         change::submit_change_as(&erasure.control, by, ControlChangeV1::SetLegalHold(tenant.id, requested.clone()))

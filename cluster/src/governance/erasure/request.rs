@@ -27,7 +27,6 @@ use crate::governance::erasure::messages::{CountRecordsRequestV1, RecordCountV1,
 use crate::governance::erasure::{Erasure, erase};
 use crate::replicas::control_sync::change::{self, commit};
 use crate::replicas::control_sync::messages::ControlChangeV1;
-use crate::replicas::control_sync::propagate;
 use crate::replicas::leaders::read_leaders;
 
 /// Timeout for the counts of a partition, including any wait for a leader election.
@@ -77,7 +76,6 @@ pub(super) async fn erase_subject(
     caller: Arc<Caller>,
     spec: EraseSpec,
 ) -> Result<ErasureView, Problem> {
-    propagate::catch_up(&erasure.control).await;
     let tenant = erasure.control_cache.tenant(&spec.tenant)?;
     let mut subject_erasure = change::pseudonymize_erasure(&tenant, spec.clone())?;
     let (kind, name) = if subject_erasure.is_person { ("person", &spec.person) } else { ("agent", &spec.agent) };
@@ -131,7 +129,6 @@ pub(super) async fn delete_tenant(
     name: String,
     request: DeleteTenantRequest,
 ) -> Result<ErasureView, Problem> {
-    propagate::catch_up(&erasure.control).await;
     let deletion =
         |erasure: &Erasure| erasure.control_cache.view().deleted_tenants().get(&name).map(|deleted| deleted.revision);
     if let Some(id) = deletion(&erasure) {

@@ -34,7 +34,6 @@ use crate::control::state::tools::{canonical_id, is_pattern};
 use crate::control::state::view::Tenant;
 use crate::governance::holds::Holds;
 use crate::governance::holds::messages::{HasActedRequestV1, HasActedResponseV1};
-use crate::replicas::control_sync::propagate;
 use crate::replicas::leaders::{call_leader, confirmed_local_leader, group_of_agent, unknown_home_error};
 
 /// Maximum time to wait for a partition's response.
@@ -89,11 +88,11 @@ async fn search(holds: &Arc<Holds>, scope: &HoldScope) -> Result<ScopeMatch, Pro
     if *scope == HoldScope::All {
         return Ok(ScopeMatch::Matched);
     }
+    let is_stale = holds.control_cache.fetches.is_stale();
     let tenant = match scope.tenant() {
-        Some(name) => Some(resolve_tenant(holds, name).await?),
-        // The search covers only the tenants that this node knows, and a node that has just started
-        // may not know any.
-        None if !propagate::catch_up(&holds.control).await => {
+        Some(name) => Some(resolve_tenant(holds, name)?),
+        // The search covers only the tenants that this node knows.
+        None if is_stale => {
             let reason = "this node could not fetch the list of tenants from the control group";
             return Ok(ScopeMatch::Inconclusive(format!(
                 "{}, but the search was incomplete: {reason}",
@@ -113,7 +112,6 @@ async fn search(holds: &Arc<Holds>, scope: &HoldScope) -> Result<ScopeMatch, Pro
         return Ok(if is_used { ScopeMatch::Matched } else { ScopeMatch::Inconclusive(warning) });
     }
 
-    let partition_count = holds.topology.partitions().count();
     let has_node_in = |region: &str| holds.topology.latest().current_members().any(|member| member.region == region);
     let groups = match scope {
         // An action that specifies no region belongs to the region of its partition's leader. Any
@@ -137,18 +135,12 @@ async fn search(holds: &Arc<Holds>, scope: &HoldScope) -> Result<ScopeMatch, Pro
         groups.into_iter().map(|group| query_group(holds, group, any_of.clone())).collect();
     match first_match(calls).await {
         MatchResult::Matched => Ok(ScopeMatch::Matched),
-        MatchResult::Unmatched => {
-            // The result is conclusive only if the cluster has no partition that the search missed.
-            let knew_all_partitions =
-                propagate::catch_up(&holds.control).await && holds.topology.partitions().count() <= partition_count;
-            if knew_all_partitions {
-                return Ok(ScopeMatch::Unmatched(tenant));
-            }
-            Ok(ScopeMatch::Inconclusive(format!(
-                "{}, but the search may have missed some partitions",
-                unmatched_message(scope)
-            )))
-        }
+        // The cluster may have a partition that this node does not know yet.
+        MatchResult::Unmatched if is_stale => Ok(ScopeMatch::Inconclusive(format!(
+            "{}, but the search may have missed some partitions",
+            unmatched_message(scope)
+        ))),
+        MatchResult::Unmatched => Ok(ScopeMatch::Unmatched(tenant)),
         MatchResult::Incomplete(groups) => {
             sometimes!(true, "a hold was placed although the affected agents were unknown");
             Ok(ScopeMatch::Inconclusive(format!(
@@ -159,21 +151,17 @@ async fn search(holds: &Arc<Holds>, scope: &HoldScope) -> Result<ScopeMatch, Pro
     }
 }
 
-/// Looks up the tenant of a hold. If this node does not know the tenant, it first fetches the
-/// latest control state.
-async fn resolve_tenant(holds: &Arc<Holds>, name: &str) -> Result<Arc<Tenant>, Problem> {
-    if let Some(tenant) = holds.control_cache.view().tenant(name) {
-        return Ok(tenant.clone());
+/// Looks up the tenant of a hold. If there is no such tenant, the error suggests similar names.
+fn resolve_tenant(holds: &Holds, name: &str) -> Result<Arc<Tenant>, Problem> {
+    match holds.control_cache.tenant(name) {
+        Err(problem) if problem.code == Code::UnknownTenant => {
+            let view = holds.control_cache.view();
+            let tenant_names = view.tenants().map(|tenant| tenant.spec.tenant.clone());
+            let detail = format!("there is no tenant `{}`{}", name.escape_debug(), suggest_names(name, tenant_names));
+            Err(Problem::new(Code::HoldTargetNotFound, detail))
+        }
+        result => result,
     }
-    if !propagate::catch_up(&holds.control).await {
-        let detail = format!("tenant `{}` is unknown, and the control group is unreachable", name.escape_debug());
-        return Err(Problem::new(Code::ControlGroupUnreachable, detail).retry_after_ms(500));
-    }
-    let view = holds.control_cache.view();
-    let tenant_names = view.tenants().map(|tenant| tenant.spec.tenant.clone());
-    let not_found_message =
-        || format!("there is no tenant `{}`{}", name.escape_debug(), suggest_names(name, tenant_names));
-    view.tenant(name).cloned().ok_or_else(|| Problem::new(Code::HoldTargetNotFound, not_found_message()))
 }
 
 /// Returns the search filters that select the decisions within `scope`.

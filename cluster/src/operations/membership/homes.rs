@@ -19,9 +19,8 @@ use nethical_protocol::topology::{Change, Topology};
 
 use crate::control::state::invalid;
 use crate::operations::membership::Membership;
-use crate::operations::membership::placements::{latest_topology, reachable_nodes};
-use crate::replicas::control_sync::change::{commit, submit_change_as};
-use crate::replicas::control_sync::messages::ControlChangeV1;
+use crate::operations::membership::placements::reachable_nodes;
+use crate::replicas::control_sync::change::commit_topology;
 
 /// Lists all homes in this node's view of the topology.
 pub fn list(membership: &Membership) -> HomeList {
@@ -51,7 +50,7 @@ pub async fn create(
     request: CreateHome,
 ) -> Result<HomeStatus, Problem> {
     if !membership.options.auto_create_tenants {
-        latest_topology(&membership).await?.check_replicated(&request.body).map_err(invalid)?;
+        membership.topology.latest().check_replicated(&request.body).map_err(invalid)?;
     }
     submit_home_change(&membership, &caller, request.body, Change::HomeCreated).await
 }
@@ -62,7 +61,7 @@ pub async fn change(
     caller: Arc<Caller>,
     request: ChangeHome,
 ) -> Result<HomeStatus, Problem> {
-    let old = latest_topology(&membership).await?.expect_home(&request.name).map_err(invalid)?.spec.clone();
+    let old = membership.topology.latest().expect_home(&request.name).map_err(invalid)?.spec.clone();
     let before = Box::new(old.clone());
     submit_home_change(&membership, &caller, request.body.apply_to(old), |spec| Change::HomeChanged { before, spec })
         .await
@@ -74,8 +73,7 @@ pub async fn delete(
     caller: Arc<Caller>,
     request: DeleteHome,
 ) -> Result<ControlAck, Problem> {
-    commit(membership.control.clone(), caller, ControlChangeV1::Topology(Change::HomeDeleted { name: request.name }))
-        .await
+    commit_topology(&membership.control, &caller, Change::HomeDeleted { name: request.name }).await
 }
 
 /// Submits a home's settings to the control group, which validates and records them. Returns the
@@ -89,8 +87,8 @@ async fn submit_home_change(
     spec.residency.sort_unstable();
     spec.residency.dedup();
     let name = spec.name.clone();
-    let ack = submit_change_as(&membership.control, &caller.author(), ControlChangeV1::Topology(change(spec))).await?;
-    let topology = latest_topology(membership).await?;
+    let ack = commit_topology(&membership.control, caller, change(spec)).await?;
+    let topology = membership.topology.latest();
     let reachable = reachable_nodes(membership);
     let topology = with_current_reachability(&topology, |node| reachable.contains(&node));
     let home = topology.expect_home(&name).map_err(invalid)?;

@@ -14,10 +14,9 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::topology::{Change, Member, MemberState, Topology};
 
 use crate::control::state::invalid;
-use crate::operations::membership::placements::{self, latest_topology, reachable_nodes};
+use crate::operations::membership::placements::{self, reachable_nodes};
 use crate::operations::membership::{Membership, partition_loss};
-use crate::replicas::control_sync::change::{commit, submit_change_as};
-use crate::replicas::control_sync::messages::ControlChangeV1;
+use crate::replicas::control_sync::change::commit_topology;
 
 /// Lists all members with their replica counts, and all replica moves that are in progress or still
 /// needed to balance the cluster.
@@ -71,7 +70,7 @@ pub async fn execute(
     operation: MemberOperation,
     dry_run: bool,
 ) -> Result<MemberList, Problem> {
-    let topology = latest_topology(&membership).await?;
+    let topology = membership.topology.latest();
     let reachable = reachable_nodes(&membership);
     let state_change = |state| Change::MemberStateChanged { node, state };
     let change = match operation {
@@ -106,8 +105,7 @@ pub async fn execute(
         return Ok(member_list(&membership, moves));
     }
     if is_new {
-        submit_change_as(&membership.control, &caller.author(), ControlChangeV1::Topology(change)).await?;
-        latest_topology(&membership).await?;
+        commit_topology(&membership.control, &caller, change).await?;
     }
     Ok(MemberList { unchanged: !is_new, ..list(membership).await })
 }
@@ -124,7 +122,7 @@ pub async fn forget(
     request: ForgetMember,
 ) -> Result<MemberList, Problem> {
     let ForgetMember { node, body } = request;
-    let topology = latest_topology(&membership).await?;
+    let topology = membership.topology.latest();
     match topology.member(node).map(|member| member.state) {
         // `execute` removes a joining node immediately, and rejects an unknown one.
         None | Some(MemberState::Joining) => {
@@ -158,13 +156,12 @@ pub async fn forget(
     changes.extend(is_new.then_some(forget_change));
     let unchanged = changes.is_empty();
     for change in changes {
-        submit_change_as(&membership.control, &caller.author(), ControlChangeV1::Topology(change)).await?;
+        commit_topology(&membership.control, &caller, change).await?;
     }
-    latest_topology(&membership).await?;
 
     // The rebalancer also makes these changes, so a failure only delays them.
     for change in partition_loss::cleanup_changes(&membership).await {
-        let _ = commit(membership.control.clone(), caller.clone(), ControlChangeV1::Topology(change)).await;
+        let _ = commit_topology(&membership.control, &caller, change).await;
     }
     Ok(MemberList { losses, unchanged, ..list(membership).await })
 }

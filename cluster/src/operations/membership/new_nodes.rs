@@ -16,8 +16,9 @@ use nethical_protocol::topology::{Change, Member, MemberState, Topology};
 use nethical_protocol::version::Release;
 
 use crate::control::state::invalid;
-use crate::operations::membership::placements::{latest_topology, reachable_nodes};
+use crate::operations::membership::placements::reachable_nodes;
 use crate::operations::membership::{Membership, clock_probes, homes};
+use crate::replicas::control_sync::barrier;
 use crate::replicas::control_sync::change::submit_change_as;
 use crate::replicas::control_sync::messages::ControlChangeV1;
 
@@ -66,7 +67,8 @@ pub async fn admit(membership: &Arc<Membership>, request: &JoinRequest) -> Resul
         // The first check keeps unauthenticated requests from reaching the control group. The second
         // one sees every revocation that was committed before the node's admission.
         check_token(membership, request)?;
-        let topology = latest_topology(membership).await?;
+        barrier::catch_up(&membership.control).await?;
+        let topology = membership.topology.latest();
         let token = check_token(membership, request)?;
 
         let reachable = reachable_nodes(membership);

@@ -26,9 +26,7 @@ use nethical_raft::wal::Wal;
 use crate::control::state::invalid;
 use crate::operations::membership::Membership;
 use crate::operations::membership::messages::{ReplicaReportV1, ReplicasRequestV1, ReplicasResponseV1};
-use crate::replicas::control_sync::change::submit_change_as;
-use crate::replicas::control_sync::messages::ControlChangeV1;
-use crate::replicas::control_sync::propagate;
+use crate::replicas::control_sync::change::commit_topology;
 use crate::replicas::leaders::group_of_agent;
 use crate::replicas::lifecycle::State;
 
@@ -315,11 +313,6 @@ pub(super) fn reachable_nodes(membership: &Membership) -> BTreeSet<NodeId> {
     membership.env.presence.present_nodes().into_iter().chain([membership.options.node]).collect()
 }
 
-/// Catches up with the control group and returns the latest topology.
-pub(super) async fn latest_topology(membership: &Arc<Membership>) -> Result<Arc<Topology>, Problem> {
-    propagate::latest_topology(&membership.control).await
-}
-
 /// Fails if any Raft group needs `node` for its quorum.
 pub(super) async fn check_quorum_without(membership: &Arc<Membership>, node: NodeId) -> Result<(), Problem> {
     let reports = ReplicaReports::collect_after_disk_test(membership).await;
@@ -488,7 +481,7 @@ pub async fn execute(
     operation: GroupOperation,
     dry_run: bool,
 ) -> Result<PartitionView, Problem> {
-    let topology = latest_topology(&membership).await?;
+    let topology = membership.topology.latest();
     let reports = ReplicaReports::collect(&membership).await;
     let reachable = reachable_nodes(&membership);
     let placement = topology.placement(group).ok_or_else(|| invalid(format!("there is no partition {group}")))?;
@@ -511,9 +504,9 @@ pub async fn execute(
         return Ok(PartitionView { moving, ..reports.partition_view(placement, &reachable) });
     }
     if is_new {
-        submit_change_as(&membership.control, &caller.author(), ControlChangeV1::Topology(change)).await?;
+        commit_topology(&membership.control, &caller, change).await?;
     }
-    let topology = latest_topology(&membership).await?;
+    let topology = membership.topology.latest();
     Ok(PartitionView {
         unchanged: !is_new,
         ..reports.partition_view(topology.placement(group).unwrap_or(placement), &reachable)

@@ -24,7 +24,7 @@ use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, NodeId};
 use nethical_protocol::limits::{ENTRY_BYTES_MAX, HOLDS_PAGE_MAX};
 use nethical_protocol::probe;
 use nethical_protocol::settings::retention::{LegalHoldSpec, LegalScope};
-use nethical_protocol::topology::Topology;
+use nethical_protocol::topology::{Change, Topology};
 
 use crate::control::state::compile_cache::BundleOwner;
 use crate::control::state::deleted_tenants::TenantDeletedV1;
@@ -494,6 +494,32 @@ pub async fn commit(
     Ok(ack)
 }
 
+/// Commits a change of the topology on behalf of a caller. When this function returns, this node's
+/// topology includes the change.
+///
+/// # Errors
+/// Returns the errors of [`submit_change_as`], and `outcome-unknown` if the change was committed but has
+/// not reached this node. That error must not be retryable, because the request has had an effect.
+pub async fn commit_topology(
+    client: &Arc<ControlClient>,
+    caller: &Caller,
+    change: Change,
+) -> Result<ControlAck, Problem> {
+    let ack = submit_change_as(client, &caller.author(), ControlChangeV1::Topology(change)).await?;
+    await_revision(client, ack.revision).await;
+
+    let view = client.control_cache.view();
+    if view.revision() < ack.revision {
+        let detail = "the change was committed, but this node has not received it yet; run `nethical status`";
+        return Err(Problem::new(Code::OutcomeUnknown, detail));
+    }
+    // The fetch that updated the view may not have updated the topology yet.
+    if let Some(topology) = view.topology() {
+        client.topology.adopt_if_newer(topology);
+    }
+    Ok(ack)
+}
+
 /// Waits up to `REQUEST_TIMEOUT` for this node's view of the control state to reach `revision`.
 pub async fn await_revision(client: &ControlClient, revision: ControlRevision) {
     let mut latest = client.control_cache.watch_revision();
@@ -503,7 +529,7 @@ pub async fn await_revision(client: &ControlClient, revision: ControlRevision) {
 #[cfg(test)]
 mod tests {
     use nethical_protocol::ring::RingNode;
-    use nethical_protocol::topology::{Change, MemberState};
+    use nethical_protocol::topology::MemberState;
 
     use super::*;
     use crate::control::state::signing_keys::SigningCommandV1;

@@ -12,12 +12,10 @@ use nethical_env::timeout;
 use nethical_ledger::command::{ApplyControlV1, CommandV1, HeaderV1};
 use nethical_policy::default_bundle_text;
 use nethical_protocol::control::{Author, RevisionedUpdate, TenantSpec};
-use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
 use nethical_protocol::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
 use nethical_protocol::probe;
 use nethical_protocol::size::page_len;
-use nethical_protocol::topology::Topology;
 
 use crate::control::state::compile_cache::BundleOwner;
 use crate::control::state::view::ControlView;
@@ -100,32 +98,6 @@ async fn record_bootstrapped(client: &ControlClient, control: &ControlReplica, l
     timeout(&*client.env.clock, CALL_TIMEOUT, committed).await.flatten().is_some()
 }
 
-/// Fetches control events until this node is up to date. Returns `false` if that does not succeed
-/// within `CALL_TIMEOUT`, for example because the control group is unreachable.
-pub async fn catch_up(client: &Arc<ControlClient>) -> bool {
-    let clock = &client.env.clock;
-    let caught_up = async {
-        while fetch_once(client).await != FetchOutcome::UpToDate {
-            clock.sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(&**clock, CALL_TIMEOUT, caught_up).await.is_some()
-}
-
-/// Catches up with the control group and returns the latest topology.
-///
-/// # Errors
-/// Returns `no-quorum` if the control group is unreachable.
-pub async fn latest_topology(client: &Arc<ControlClient>) -> Result<Arc<Topology>, Problem> {
-    // Operators often change the topology right after a node has died, when the control group may
-    // be electing a new leader. Try twice, which takes long enough for that election to finish.
-    if catch_up(client).await || catch_up(client).await {
-        Ok(client.topology.latest())
-    } else {
-        Err(Problem::new(Code::NoQuorum, "the control group is unreachable").retry_after_ms(500))
-    }
-}
-
 /// Keeps this node's view of the control state, and the partitions that it leads, up to date. Runs
 /// until the node stops.
 pub async fn run(client: Arc<ControlClient>) {
@@ -160,7 +132,7 @@ fn applied_revisions(client: &ControlClient) -> Vec<(u32, u64)> {
 
 /// The result of one fetch from the control group.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum FetchOutcome {
+pub(super) enum FetchOutcome {
     /// This node's view has reached the leader's revision.
     UpToDate,
     /// There are more pages, or the leader has not been found. The next fetch may follow at once.
@@ -171,7 +143,7 @@ enum FetchOutcome {
 
 /// Sends one fetch to the control group's leader, reporting the applied revisions, and adds the
 /// returned events to this node's view.
-async fn fetch_once(client: &Arc<ControlClient>) -> FetchOutcome {
+pub(super) async fn fetch_once(client: &Arc<ControlClient>) -> FetchOutcome {
     let clock = &client.env.clock;
     nethical_env::fault_point(&**clock, "topology.poll").await;
     let cursor = client.control_cache.snapshot_cursor();
@@ -191,6 +163,7 @@ async fn fetch_once(client: &Arc<ControlClient>) -> FetchOutcome {
     let extension = recorded_extension.min(Duration::from_secs(client.options.revocation_extension_s));
 
     let sent_at = clock.now();
+    let fetch_number = client.control_cache.fetches.start();
     let Some(leader) = control_leader(&client.replicas) else {
         clock.sleep(Duration::from_millis(50)).await;
         return FetchOutcome::Incomplete;
@@ -207,6 +180,7 @@ async fn fetch_once(client: &Arc<ControlClient>) -> FetchOutcome {
                 Ok(new_revision) if new_revision < page.latest => FetchOutcome::Incomplete,
                 Ok(_) => {
                     client.topology.update_from_control(client.control_cache.view().topology());
+                    client.control_cache.fetches.record_completed(fetch_number);
                     FetchOutcome::UpToDate
                 }
                 Err(error) => {
@@ -308,10 +282,11 @@ pub async fn provision(client: Arc<ControlClient>) {
         activate_first_policy(&client).await;
         for tenant in client.take_requested_tenants() {
             let created = submit_change(&client, ControlChangeV1::PutTenant(TenantSpec::new(&tenant))).await;
+            let Err(problem) = created else { continue };
+
             // A failure is harmless if a node in another region has already created the tenant.
-            if let Err(problem) = created
-                && !(catch_up(&client).await && client.control_cache.view().tenant(&tenant).is_some())
-            {
+            fetch_once(&client).await;
+            if client.control_cache.view().tenant(&tenant).is_none() {
                 tracing::warn!(%problem, "cannot create a tenant automatically");
             }
         }

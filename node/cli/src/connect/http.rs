@@ -7,7 +7,7 @@
 //! first attempt had no effect. Actions are submitted through the SDK instead of this client.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::OnceCell;
 
 use nethical_client::http::cluster_client_builder;
-use nethical_protocol::api::{BodyKind, Operation, RequestParts, Route};
+use nethical_protocol::api::{BodyKind, Operation, RequestParts, Route, STALE_HEADER};
 use nethical_protocol::control::caller::Permission;
 use nethical_protocol::error::{Class, Code, Problem};
 
@@ -249,6 +249,7 @@ impl AdminClient {
             change: None,
             candidates: self.candidates.clone(),
             selection,
+            is_probe: false,
         }
     }
 }
@@ -289,6 +290,8 @@ pub struct Request {
     candidates: Option<Arc<Candidates>>,
     /// How the user selected the cluster, and its endpoint. `None` if the program selected it.
     selection: Option<(Source, String)>,
+    /// See [`Request::probe`].
+    is_probe: bool,
 }
 
 impl Request {
@@ -312,6 +315,12 @@ impl Request {
     /// Overrides the default timeout.
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { builder: self.builder.timeout(timeout), ..self }
+    }
+
+    /// Marks the request as one attempt of a caller that polls or fails over by itself. It is not
+    /// retried, and a stale response causes no warning.
+    pub fn probe(self) -> Self {
+        Self { is_probe: true, ..self }
     }
 
     /// Sends the request, adding the user's stored credential if no token was given. If the node
@@ -397,9 +406,16 @@ impl Request {
         }
 
         let address = self.address.clone();
+        let warns_if_stale = !self.is_probe;
         let to_error = |error: reqwest::Error| transport_error(&address, &error);
         let outcome = self.send().await.map_err(to_error)?;
         let status = outcome.status();
+        if let SendOutcome::Response(response) = &outcome
+            && warns_if_stale
+            && response.headers().contains_key(STALE_HEADER)
+        {
+            warn_stale(response.url().authority());
+        }
         if let SendOutcome::Response(response) = &outcome
             && changed_cluster.is_some()
             && status.is_success()
@@ -493,6 +509,16 @@ impl SendOutcome {
             }
         }
     }
+}
+
+/// Warns once per command that a node has responded from its last known configuration.
+fn warn_stale(address: &str) {
+    static WARNING: Once = Once::new();
+    WARNING.call_once(|| {
+        eprint_line(&format!(
+            "warning: {address} cannot reach the control group, so this result may be out of date; run `nethical status`"
+        ));
+    });
 }
 
 /// Returns the URLs that the error body `problem` redirects the request to. A redirect from `https`

@@ -166,6 +166,8 @@ impl TargetArgs {
             Err(error) if !force && self.token.is_none() && has_code(&error, Code::Unauthenticated) => return Ok(()),
             // The gateway and agent roles are not allowed to list tenants.
             Err(error) if !force && has_code(&error, Code::Forbidden) => return Ok(()),
+            // A region that is cut off from the control group may still make decisions.
+            Err(error) if !force && has_code(&error, Code::NoQuorum) => return Ok(()),
             existing => existing?,
         };
 

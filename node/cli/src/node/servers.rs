@@ -25,7 +25,7 @@ impl ServerPool {
     /// Calls a read-only operation on the current node. If the call fails, the error is returned
     /// and the next call goes to the next node.
     pub async fn call<O: Operation>(&mut self, operation: O) -> anyhow::Result<O::Response> {
-        let response = self.clients[self.current].call(operation).await;
+        let response = self.clients[self.current].prepare(&operation).probe().json().await;
         if response.is_err() {
             self.current = (self.current + 1) % self.clients.len();
         }

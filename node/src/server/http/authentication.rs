@@ -13,10 +13,10 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, Version};
 
 use nethical_cluster::runtime::api::is_served_in_outage;
-use nethical_protocol::api::Route;
+use nethical_protocol::api::{Availability, Route};
 use nethical_protocol::control::caller::{Caller, Permission, Role, forbidden};
 use nethical_protocol::control::{KEY_PREFIX, Proof};
-use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::error::{Class, Code, Problem};
 
 use super::state::HttpServer;
 use crate::server::admission::Settings;
@@ -40,13 +40,23 @@ const ROUTES_WITHOUT_SESSION: [&str; 1] = ["TailEntries"];
 pub async fn identify(server: &HttpServer, route: &Route, request: &Parts) -> Result<Arc<Caller>, Problem> {
     check_origin(server, request)?;
 
+    // A node that is out of contact can verify no credential. Without this step, an administrator's
+    // request would fail before it reaches the read barrier, and with a different error.
+    let is_administrative = !matches!(route.permission, None | Some(Permission::Decide | Permission::Assert));
+    if is_administrative && route.availability != Availability::Recovery {
+        server.service.restore_contact().await?;
+    }
+
     // Whether the last known credentials may be used while the control group is unreachable.
     let may_be_stale = |role| is_served_in_outage(route, role) || route.name == "CreateSession";
 
     if let Some(secret) = session_secret(server, route, request) {
         let proof = Proof::Session(secret);
-        let identified = server.service.identify_or_wait(&proof).await;
-        match identified.or_else(|problem| identify_as_last_known(server, &proof, problem, may_be_stale)) {
+        let identified = match server.service.identify(&proof) {
+            Ok(caller) => Ok(caller),
+            Err(problem) => identify_after_failure(server, &proof, problem, may_be_stale).await,
+        };
+        match identified {
             // Treat an expired login session like a missing one, so that it does not count toward a
             // ban or prevent access to public pages.
             Err(problem) if problem.code == Code::Unauthenticated => {}
@@ -64,10 +74,10 @@ pub async fn identify(server: &HttpServer, route: &Route, request: &Parts) -> Re
         None if names.is_empty() => Ok(identify_by_address(settings, request)),
         None => {
             let proof = Proof::Certificate(names.to_vec());
-            server
-                .service
-                .identify(&proof)
-                .or_else(|problem| identify_as_last_known(server, &proof, problem, may_be_stale))
+            match server.service.identify(&proof) {
+                Ok(caller) => Ok(caller),
+                Err(problem) => identify_after_failure(server, &proof, problem, may_be_stale).await,
+            }
         }
         Some(credential) => match identify_by_credential(server, credential, may_be_stale).await {
             // Some clients always send a bearer token, even if it is only a placeholder. A
@@ -89,38 +99,41 @@ pub async fn identify_for_login(server: &HttpServer, credential: &str) -> Result
     identify_by_credential(server, credential, |_| true).await
 }
 
-/// Returns the caller that an API key or token identifies. For an OIDC token, this function may
-/// wait briefly for the identity provider's signing keys. The node may not have them yet if the
-/// provider was added recently or has just rotated its keys. Likewise, the admin token waits until a
-/// new cluster has registered it.
+/// Returns the caller that an API key or token identifies.
 async fn identify_by_credential(
     server: &HttpServer,
     credential: &str,
     may_be_stale: impl Fn(Role) -> bool,
 ) -> Result<Caller, Problem> {
-    let problem = match token::identify(&server.service, &server.admission.settings, credential) {
-        Ok(caller) => return Ok(caller),
-        Err(problem) => problem,
-    };
-    let proof = Proof::Key(credential.to_owned());
-    match problem.code {
-        Code::NotReady => server.service.identify_or_wait(&proof).await,
-        _ => identify_as_last_known(server, &proof, problem, may_be_stale),
+    match token::identify(&server.service, &server.admission.settings, credential) {
+        Ok(caller) => Ok(caller),
+        Err(problem) => identify_after_failure(server, &Proof::Key(credential.to_owned()), problem, may_be_stale).await,
     }
 }
 
-/// Falls back to the last known credentials if `problem` is an outage of the control group.
-/// `may_be_stale` tells whether that is acceptable for a caller with a given role.
-fn identify_as_last_known(
+/// Handles the failure `problem` of a first attempt to authenticate `proof`.
+///
+/// If the failure is temporary, the last known credentials apply to the roles that `may_be_stale`
+/// accepts. Other callers wait briefly if the node is not ready: it may have just started, lack the
+/// signing keys of an identity provider, or still be registering the admin token.
+async fn identify_after_failure(
     server: &HttpServer,
     proof: &Proof,
     problem: Problem,
     may_be_stale: impl Fn(Role) -> bool,
 ) -> Result<Caller, Problem> {
-    if problem.code != Code::ControlGroupUnreachable {
+    if problem.code.class() != Class::Retry {
         return Err(problem);
     }
-    server.service.identify_as_last_known(proof).filter(|caller| may_be_stale(caller.role)).ok_or(problem)
+    if let Some(caller) = server.service.identify_as_last_known(proof)
+        && may_be_stale(caller.role)
+    {
+        return Ok(caller);
+    }
+    if problem.code == Code::NotReady {
+        return server.service.identify_or_wait(proof).await;
+    }
+    Err(problem)
 }
 
 /// Returns the secret in the request's login session cookie, if this request may use a login

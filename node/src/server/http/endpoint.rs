@@ -35,6 +35,7 @@ macro_rules! endpoints {
                 path: $path,
                 permission: nethical_protocol::permission!($permission),
                 body: nethical_protocol::api::BodyKind::$body,
+                availability: nethical_protocol::api::Availability::NoBarrier,
                 describe: $describe,
             },
             handler: |call| {

@@ -1,7 +1,7 @@
 //! Builds the errors for unknown paths and unsupported methods, with a suggestion of what the
 //! client probably meant.
 
-use nethical_protocol::api::{BodyKind, Route};
+use nethical_protocol::api::{Availability, BodyKind, Route};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{closest_match, truncate_for_error};
 
@@ -15,6 +15,7 @@ pub const ROUTE: Route = Route {
     path: "",
     permission: None,
     body: BodyKind::None,
+    availability: Availability::NoBarrier,
     describe: |_| (),
 };
 /// Maximum length of a path for which a correction is suggested. A longer path cannot be a

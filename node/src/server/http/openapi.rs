@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use nethical_protocol::api::openapi::Description;
-use nethical_protocol::api::{BodyKind, Route};
+use nethical_protocol::api::{Availability, BodyKind, Route};
 use nethical_protocol::control::caller::{Permission, Role};
 use nethical_protocol::limits::POLICY_BYTES_MAX;
 
@@ -14,7 +14,9 @@ use super::problem::ProblemDocument;
 const API_DESCRIPTION: &str = "Nethical authorizes the actions of AI agents. A denied action returns status 200. A 4xx \
     or 5xx status means that the request itself failed, and the response is an RFC 9457 problem document with a stable \
     error code. A request is refused if it contains a field or query parameter that is not described here, or the same \
-    field twice in one object. The error names the offending field.";
+    field twice in one object. The error names the offending field. An administrative request sees every earlier \
+    configuration change, or fails with `no-quorum`. Operations with `x-served-in-outage` use the node's last known \
+    configuration instead of failing, and then add the response header `Nethical-Stale: true`.";
 
 /// The stable routes (see `docs/reference/compatibility.md`). After their release, they cannot be removed
 /// or changed incompatibly. All other routes are experimental.
@@ -137,6 +139,9 @@ fn operation(route: &Route, description: &Description) -> Value {
         "parameters": description.parameters,
         "responses": description.responses,
     });
+    if matches!(route.availability, Availability::Outage | Availability::Recovery) {
+        operation["x-served-in-outage"] = json!(true);
+    }
     let content = match route.body {
         BodyKind::None | BodyKind::Grpc => return operation,
         BodyKind::Text => json!({ "text/plain": { "schema": { "type": "string", "maxLength": POLICY_BYTES_MAX } } }),

@@ -11,8 +11,10 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use tower::ServiceExt;
 
-use nethical_cluster::runtime::api::{ErasedOperation, ErasedResponse};
-use nethical_protocol::api::{BodyKind, Operation, RequestParts, RevealEntry, Route, Visitor, visit_operations};
+use nethical_cluster::runtime::api::{ErasedOperation, ErasedResponse, Freshness, Served};
+use nethical_protocol::api::{
+    BodyKind, Operation, RequestParts, RevealEntry, Route, STALE_HEADER, Visitor, visit_operations,
+};
 use nethical_protocol::control::caller::Permission;
 use nethical_protocol::error::Problem;
 
@@ -88,11 +90,16 @@ async fn execute(mut call: Call, Codec { route, decode, encode }: Codec) -> Hand
     }
     let path = call.params.drain(..).map(|(_, value)| value).collect();
     let parts = RequestParts { path, query: call.uri.query().unwrap_or_default().to_owned(), body: call.body };
-    let mut response = call.api.call_erased(decode(parts)?).await?;
+    let Served { mut response, freshness } = call.api.call_erased(decode(parts)?).await?;
     if route.name != RevealEntry::ROUTE.name && call.server.cookies.session(&call.headers).is_some() {
         mask::response(&mut *response);
     }
-    encode(&response)
+
+    let reply = encode(&response)?;
+    match freshness {
+        Freshness::Current => Ok(reply),
+        Freshness::PossiblyStale => Ok(reply.header(STALE_HEADER, "true")),
+    }
 }
 
 /// Returns all routes except the gRPC routes.

@@ -144,6 +144,10 @@ impl Service for Scripted {
         Ok(Caller { name: "ann".into(), role, tenant, agents, ..Caller::root(&key) })
     }
 
+    fn restore_contact(&self) -> ServiceFuture<'_, ()> {
+        std::future::ready(Ok(())).boxed()
+    }
+
     fn identify_as_last_known(&self, proof: &Proof) -> Option<Caller> {
         self.identify(proof).ok()
     }

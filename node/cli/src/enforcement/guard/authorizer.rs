@@ -188,7 +188,7 @@ impl Authorizer {
         if self.key_scope.initialized() || self.nodes.is_empty() {
             return;
         }
-        let caller_request = |node: &AdminClient| node.prepare(&GetCaller {}).with_timeout(ATTEMPT_TIMEOUT);
+        let caller_request = |node: &AdminClient| node.prepare(&GetCaller {}).with_timeout(ATTEMPT_TIMEOUT).probe();
         let first_response = select_ok(self.nodes.iter().map(|node| Box::pin(caller_request(node).json::<KeyScope>())));
         if let Ok((key_scope, _)) = first_response.await {
             let _ = self.key_scope.set(key_scope);
@@ -429,8 +429,11 @@ impl Authorizer {
     pub async fn find_callable(&self, tools: &[String]) -> Option<Vec<bool>> {
         let body = json!({ "actions": tools.iter().map(|tool| self.dry_run_request(tool)).collect::<Vec<_>>() });
         for node in &self.nodes {
-            let request =
-                node.request(Method::POST, &["v1", "decisions:batch"], &[]).body(&body).with_timeout(ATTEMPT_TIMEOUT);
+            let request = node
+                .request(Method::POST, &["v1", "decisions:batch"], &[])
+                .body(&body)
+                .with_timeout(ATTEMPT_TIMEOUT)
+                .probe();
             let Ok(batch) = request.json::<Value>().await else { continue };
             let Some(answers) = batch["answers"].as_array() else { continue };
             let callable: Vec<bool> =
