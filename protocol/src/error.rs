@@ -125,7 +125,7 @@ codes! {
     /// The agent's state changed repeatedly while its action was being evaluated.
     StaleEvaluation = "stale-evaluation", Retry, 503,
         "Retry with the same request id, and send fewer concurrent actions for this agent.";
-    /// No policy is active, or this node does not have the active bundle yet.
+    /// The node is starting, or lacks something that the request needs, such as an active policy.
     NotReady = "not-ready", Retry, 503, "Wait until /readyz reports ready; if no policy is active, activate one.";
     /// This node's clock disagrees with the other nodes, or is too far behind the latest timestamp
     /// in the partition's log.

@@ -268,7 +268,7 @@ impl Authorized {
     /// address has not been blocked in the meantime.
     ///
     /// # Errors
-    /// Returns `unauthenticated`, `forbidden` or `control-group-unreachable`.
+    /// Returns `unauthenticated`, `forbidden`, `not-ready` or `control-group-unreachable`.
     pub fn check_still_authorized(&self) -> Result<(), Problem> {
         self.check_address(self.origin.address).and_then(|()| self.service.check_not_revoked(&self.caller))
     }

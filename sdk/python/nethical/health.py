@@ -14,10 +14,10 @@ from enum import IntEnum, auto
 from .node import GATEWAY_ERRORS, READINESS_PATH, Node, TransportError
 from .routes import Routes
 
-#: The error codes that a lost quorum causes.
-QUORUM_CODES = frozenset({"no-quorum", "control-group-unreachable"})
+#: The error codes that a lost quorum causes. A node that has restarted without a quorum is `not-ready`.
+QUORUM_CODES = frozenset({"no-quorum", "control-group-unreachable", "not-ready"})
 #: The error codes that can occur during an outage. A proxy's response has none.
-_OUTAGE_CODES = QUORUM_CODES | {"not-leader", "not-ready", "outcome-unknown", ""}
+_OUTAGE_CODES = QUORUM_CODES | {"not-leader", "outcome-unknown", ""}
 #: The readiness checks that a lost quorum fails. Load alone can fail some of the others.
 _QUORUM_CHECKS = ("leaders", "control")
 #: The minimum interval between health checks during an outage, in seconds.

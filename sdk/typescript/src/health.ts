@@ -8,10 +8,10 @@
 import { GATEWAY_ERRORS, TransportError, type Node } from "./node.js";
 import type { Routes } from "./routes.js";
 
-/** The error codes that a lost quorum causes. */
-const QUORUM_CODES = ["no-quorum", "control-group-unreachable"];
+/** The error codes that a lost quorum causes. A node that has restarted without a quorum is `not-ready`. */
+const QUORUM_CODES = ["no-quorum", "control-group-unreachable", "not-ready"];
 /** The error codes that can occur during an outage. A proxy's response has none. */
-const OUTAGE_CODES = [...QUORUM_CODES, "not-leader", "not-ready", "outcome-unknown", ""];
+const OUTAGE_CODES = [...QUORUM_CODES, "not-leader", "outcome-unknown", ""];
 /** The readiness checks that a lost quorum fails. Load alone can fail some of the others. */
 const QUORUM_CHECKS = ["leaders", "control"];
 /** The minimum interval between health checks during an outage. */

@@ -126,6 +126,31 @@ fn a_cluster_that_was_created_while_its_seed_was_down_stops_when_the_seed_return
 }
 
 #[test]
+#[ignore = "slow: waits for an admin token that is never registered"]
+fn slow_an_admin_token_that_the_cluster_refuses_to_register_cannot_log_in() {
+    let mut machines = Machines::for_nodes(2);
+    create(&mut machines, "");
+    let ann = machines.json("nethical key create ann --role cluster-admin");
+    let ann_key = ann["key"].as_str().expect("a key");
+    machines.run_ok(&format!("nethical node token create --region eu-west-1 --token {ann_key} >token"));
+    let host = Machines::new_host();
+    let own = node_variables("n2", &host);
+    machines.start_with("n2", &format!("{own} NETHICAL_JOIN_TOKEN=$(cat token)"));
+    wait_until_ready(&endpoint(&host));
+    machines.run_ok(&format!("nethical key revoke {} --yes", ann["credential"]["id"].as_str().expect("an id")));
+
+    let own_token = "fedcba9876543210fedcba9876543210";
+    machines.kill("n2");
+    machines.start_with("n2", &format!("{own} NETHICAL_LISTENER_ADMIN_TOKEN={own_token}"));
+    wait_for_readiness_check(&endpoint(&host), "has not registered the admin token");
+    for (method, path) in [("POST", "/v1/session"), ("GET", "/v1/members")] {
+        let request = format!("-X {method} -H 'Authorization: Bearer {own_token}' {}{path}", endpoint(&host));
+        let response = machines.run_ok(&format!("curl --silent --noproxy '*' {request}"));
+        assert!(response.contains("has not registered the admin token"), "{method} {path}: {response}");
+    }
+}
+
+#[test]
 #[ignore = "slow: restarts three nodes"]
 fn slow_a_cluster_returns_after_all_addresses_have_changed() {
     let mut machines = Machines::for_nodes(3);

@@ -138,6 +138,13 @@ impl ControlContact {
         let mut histories = self.groups.lock();
         let history = histories.entry(group).or_default();
         history.catch_up(applied);
+        // A new leader is about to have its first contact, unless the whole node has lost contact.
+        if history.last_valid_contact.is_none()
+            && self.time_since_contact(now).is_some_and(|elapsed| elapsed >= revocation_bound())
+        {
+            return Err(lost_contact_error());
+        }
+
         let result = check_contact_age(revocation_bound(), history.last_valid_contact, now);
         sometimes!(
             result.is_ok() && self.time_since_contact(now).is_some_and(|elapsed| elapsed >= revocation_bound()),
@@ -159,25 +166,25 @@ pub fn admission_bound() -> Duration {
     revocation_bound().min(ADMISSION_BOUND_MAX)
 }
 
-/// Fails with `control-group-unreachable` unless `contact` is less than `bound` before `now`.
+/// Fails with `not-ready` if there has been no `contact`, and with `control-group-unreachable` unless it
+/// was less than `bound` before `now`.
 fn check_contact_age(bound: Duration, contact: Option<Duration>, now: Duration) -> Result<(), Problem> {
-    let stale = |detail: &str| Problem::new(Code::ControlGroupUnreachable, detail);
-    match contact {
-        Some(sent_at) if now.saturating_sub(sent_at) < bound => Ok(()),
-        Some(_) => {
-            sometimes!(true, "a node had not reached the control group for too long");
-            Err(stale(
-                "this node has lost contact with the control group, so its policies and holds may be out of \
-                date; run `nethical status`",
-            )
-            .retry_after_ms(1_000))
-        }
-        None => Err(stale(
-            "this node has not yet synchronized with the control group, which stores the cluster's \
-            configuration; try again",
-        )
-        .retry_after_ms(200)),
+    let Some(sent_at) = contact else {
+        let detail = "this node has not yet synchronized with the control group, which stores the cluster's \
+            configuration; if this lasts, run `nethical status`";
+        return Err(Problem::new(Code::NotReady, detail).retry_after_ms(200));
+    };
+    if now.saturating_sub(sent_at) >= bound {
+        sometimes!(true, "a node had not reached the control group for too long");
+        return Err(lost_contact_error());
     }
+    Ok(())
+}
+
+fn lost_contact_error() -> Problem {
+    let detail = "this node has lost contact with the control group, so its policies and holds may be out of date; run \
+        `nethical status`";
+    Problem::new(Code::ControlGroupUnreachable, detail).retry_after_ms(1_000)
 }
 
 #[cfg(test)]
@@ -202,6 +209,25 @@ mod tests {
         contact.record_contact(at(3), Duration::ZERO, ControlRevision(5), std::iter::once(GROUP));
         assert!(contact.check_group(GROUP, ControlRevision(5), at(4)).is_ok());
         assert!(contact.check_group(GROUP, ControlRevision(5), at(13)).is_err(), "the bound is over");
+    }
+
+    #[test]
+    fn every_check_fails_with_not_ready_at_each_step_of_a_start() {
+        let contact = ControlContact::default();
+        let codes = |applied: u64, now: Duration| {
+            let applied = ControlRevision(applied);
+            let results = [
+                contact.check(applied, now),
+                contact.check_admission(applied, now),
+                contact.check_group(GROUP, applied, now),
+            ];
+            results.map(|result| result.err().map(|problem| problem.code))
+        };
+        assert_eq!(codes(0, at(1)), [Some(Code::NotReady); 3], "before the first response");
+        contact.record_contact(at(1), Duration::ZERO, ControlRevision(5), std::iter::empty());
+        assert_eq!(codes(3, at(2)), [Some(Code::NotReady); 3], "while the node applies the response");
+        assert_eq!(codes(5, at(2)), [None, None, Some(Code::NotReady)], "after an election");
+        assert_eq!(codes(5, at(20)), [Some(Code::ControlGroupUnreachable); 3], "in a later outage");
     }
 
     #[test]

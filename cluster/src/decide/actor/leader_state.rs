@@ -202,7 +202,7 @@ impl LeaderState {
         let applied = self.machine.lock().ledger.control_revision();
         if self.context.control_cache.view().revision() < applied {
             let detail = "this node's copy of the cluster's configuration is older than the partition's; try again";
-            return Err(Problem::new(Code::ControlGroupUnreachable, detail).retry_after_ms(200));
+            return Err(Problem::new(Code::NotReady, detail).retry_after_ms(200));
         }
         self.context.control_cache.contact.check_group(self.group(), applied, self.now())
     }

@@ -41,7 +41,14 @@ pub fn identify(auth: &Auth, proof: &Proof) -> Result<Caller, Problem> {
 }
 
 /// Authenticates a credential with this node's last known credentials, however old they are.
+///
+/// Returns `None` if the node is up to date. The result of [`identify`] is then final, even if it is
+/// `not-ready`: the cluster may have refused to register this node's admin token.
 pub fn identify_as_last_known(auth: &Auth, proof: &Proof) -> Option<Caller> {
+    if auth.control_cache.view_for_admission().is_ok() {
+        return None;
+    }
+
     let view = auth.control_cache.view();
     let identified = identify_in_view(auth, &view, proof).ok();
     match proof {

@@ -114,8 +114,8 @@ async fn identify_by_credential(
 /// Handles the failure `problem` of a first attempt to authenticate `proof`.
 ///
 /// If the failure is temporary, the last known credentials apply to the roles that `may_be_stale`
-/// accepts. Other callers wait briefly if the node is not ready: it may have just started, lack the
-/// signing keys of an identity provider, or still be registering the admin token.
+/// accepts. Other callers wait briefly if the node is not ready: it may lack the signing keys of an
+/// identity provider, or still be registering the admin token.
 async fn identify_after_failure(
     server: &HttpServer,
     proof: &Proof,
@@ -130,10 +130,7 @@ async fn identify_after_failure(
     {
         return Ok(caller);
     }
-    if problem.code == Code::NotReady {
-        return server.service.identify_or_wait(proof).await;
-    }
-    Err(problem)
+    server.service.identify_or_wait(proof).await
 }
 
 /// Returns the secret in the request's login session cookie, if this request may use a login

@@ -22,6 +22,8 @@ const READY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Authenticates a credential and returns the caller. Waits up to 3 seconds if the signing keys of
 /// a token's issuer are still being fetched, or if a new cluster is still registering its admin token.
 pub async fn identify_or_wait(auth: &Auth, proof: &Proof) -> Result<Caller, Problem> {
+    // A node that is starting fails at once, so that the client can try another one.
+    auth.control_cache.view_for_admission()?;
     retry_until_ready(&*auth.env.clock, auth.tokens.watch_key_updates(), auth.control_cache.watch_revision(), || {
         identify(auth, proof)
     })
