@@ -17,7 +17,7 @@ use nethical_protocol::api::{
 };
 use nethical_protocol::error::Code;
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::status::{ClusterStatus, PartitionStatus};
+use nethical_protocol::status::ClusterStatus;
 use nethical_protocol::topology::MemberState;
 use nethical_protocol::version::Release;
 
@@ -41,8 +41,6 @@ pub use wait::pending_drain_reason;
 
 /// The interval between polls while waiting for a change.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long to keep retrying an operation while the cluster elects a leader.
-const ELECTION_RETRY_PERIOD: Duration = Duration::from_secs(10);
 
 /// List, drain and remove members of the cluster.
 #[derive(Debug, Subcommand)]
@@ -340,37 +338,13 @@ pub async fn wait_until_left(admin: AdminClient, node: NodeId, timeout: Duration
 
 /// Sends a request that changes the membership.
 ///
-/// A 503 response means that the request had no effect, so the request is retried for up to 10
-/// seconds. The retries matter because these requests often follow a node failure, when a leader
-/// election may still be in progress.
-///
 /// # Errors
 /// If the cluster refuses the change, fails with exit code 3 and the cluster's message.
 pub async fn send_change<O: Operation>(admin: &AdminClient, operation: O) -> anyhow::Result<O::Response> {
-    let deadline = Instant::now() + ELECTION_RETRY_PERIOD;
-    let status = admin.call(GetStatus {}).await.ok();
-    if let Some(message) = status.iter().flat_map(|status| &status.groups).find_map(control_quorum_error) {
-        return Err(exit_error(Exit::Refused, message));
+    match admin.prepare(&operation).status_and_text_with_advice().await? {
+        (200..300, text) => Ok(serde_json::from_str(&text)?),
+        (status, text) => Err(change_error(status, &text)),
     }
-    loop {
-        match admin.prepare(&operation).status_and_text_with_advice().await? {
-            (200..300, text) => return Ok(serde_json::from_str(&text)?),
-            (503, _) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
-            (status, text) => return Err(change_error(status, &text)),
-        }
-    }
-}
-
-/// Returns an error message if `group` is the control group and has lost its quorum. No
-/// membership operation can succeed in that state.
-fn control_quorum_error(group: &PartitionStatus) -> Option<String> {
-    let reachable = group.reachable_replicas.len();
-    let total = group.replicas.len();
-    let message = format!(
-        "only {reachable} of {total} control group nodes respond, but a majority is needed to change the \
-        cluster's configuration: start the others (see `nethical status`)"
-    );
-    (group.id == GroupId::CONTROL.0 && total > 0 && reachable * 2 <= total).then_some(message)
 }
 
 /// Like [`response_error`], but a change that the cluster rejects as invalid exits with 3 and shows

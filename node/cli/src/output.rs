@@ -18,7 +18,7 @@ use textwrap::WordSplitter;
 
 use nethical_protocol::api::LostRecords;
 use nethical_protocol::control::{AckState, ControlAck};
-use nethical_protocol::error::Class;
+use nethical_protocol::error::{Class, Code};
 
 /// The format of a command's output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
@@ -122,6 +122,11 @@ struct ErrorJson<'a> {
 /// Returns an error that makes the command exit with the given code.
 pub fn exit_error(exit: Exit, message: impl Into<String>) -> anyhow::Error {
     ExitError { exit, message: message.into(), code: None, retry_after_ms: None }.into()
+}
+
+/// Returns `true` if `error` is a node's response with this error code.
+pub fn has_code(error: &anyhow::Error, code: Code) -> bool {
+    error.downcast_ref::<ExitError>().is_some_and(|exit_cause| exit_cause.code.as_deref() == Some(code.as_str()))
 }
 
 /// Returns a usage error for an unreadable file, including the cause and a suggested fix.

@@ -194,7 +194,7 @@ fn slow_without_a_quorum_status_and_metrics_report_that_no_decisions_can_be_made
     );
     let groups = output["partitions"].as_array().expect("partitions");
     assert!(groups.len() == 4 && groups.iter().all(|group| group["leader"].is_null()), "{output}");
-    assert_eq!(cluster.cli(1, &["node", "leave", "2"]).expect("it runs").0, 3, "changes are refused immediately");
+    assert_eq!(cluster.cli(1, &["node", "leave", "2"]).expect("it runs").0, 10, "a change needs a quorum");
 
     let leaderless = || {
         let text = cluster.get(1, "/metrics").expect("metrics");

@@ -9,11 +9,12 @@ use ring::rand::{SecureRandom, SystemRandom};
 use nethical_audit::keys::keyring::parse_kek;
 use nethical_audit::keys::recovery::RecoveryKey;
 use nethical_protocol::api::{GetStatus, KeyRotation, RotateMasterKey};
+use nethical_protocol::error::Code;
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::files::{read_text_if_exists, replace_durably, with_suffix};
 use crate::node;
-use crate::output::{Exit, Format, exit_code, exit_error};
+use crate::output::{Exit, Format, exit_code, exit_error, has_code};
 
 /// The arguments of `nethical cluster rotate-keys`.
 #[derive(Debug, Args)]
@@ -100,7 +101,8 @@ pub async fn rotate(args: RotateArgs, format: Format) -> anyhow::Result<()> {
 /// Deletes the new recovery key if the cluster has refused it, so that nobody saves it in place of the real one.
 fn handle_rotation_error(error: anyhow::Error, args: &RotateArgs) -> anyhow::Error {
     let Some(path) = &args.new_recovery_key else { return error };
-    if exit_code(&error) == Exit::Refused as u8 && std::fs::remove_file(path).is_ok() {
+    let had_no_effect = exit_code(&error) == Exit::Refused as u8 || has_code(&error, Code::NoQuorum);
+    if had_no_effect && std::fs::remove_file(path).is_ok() {
         return error;
     }
     error.context(format!(

@@ -1,14 +1,17 @@
 //! The HTTP client of administrative commands. It sends one request, parses the JSON response and
 //! maps errors to exit codes.
 //!
-//! The client never retries, so that the administrator sees every failure. It does not follow HTTP
-//! redirects (3xx), but it follows `residency-redirect` errors, in which a node that may not access
-//! the requested data lists other nodes. Sending the request to one of them is safe, because the
-//! first attempt had no effect. Actions are submitted through the SDK instead of this client.
+//! While the cluster elects a leader or the node is starting, the client repeats a request that had no
+//! effect. It never repeats one whose outcome is unknown. It does not follow HTTP redirects (3xx), but it
+//! follows `residency-redirect` errors, in which a node that may not access the requested data lists other
+//! nodes. Sending the request to one of them is safe, because the first attempt had no effect.
+//!
+//! Actions are submitted through the SDK instead of this client.
 
+use std::io::IsTerminal;
 use std::path::Path;
 use std::sync::{Arc, Once};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use bytes::Bytes;
@@ -37,6 +40,13 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for streaming responses, which is effectively unlimited.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
+/// How long a request is retried after an error in [`TRANSIENT_CODES`].
+const RETRY_PERIOD: Duration = Duration::from_secs(15);
+/// Delay before a retry, if the node suggests none.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The errors that an election or the start of a node causes. They all mean that the request had no effect.
+const TRANSIENT_CODES: [Code; 5] =
+    [Code::NoQuorum, Code::NotLeader, Code::NotReady, Code::ControlGroupUnreachable, Code::ClockUncertain];
 /// Maximum number of redirects that one request follows.
 const REDIRECTS_MAX: usize = 3;
 
@@ -323,10 +333,9 @@ impl Request {
         Self { is_probe: true, ..self }
     }
 
-    /// Sends the request, adding the user's stored credential if no token was given. If the node
-    /// responds with a redirect, sends the request again to the first endpoint in the redirect that
-    /// accepts a connection.
-    async fn send(mut self) -> reqwest::Result<SendOutcome> {
+    /// Sends the request, adding the user's stored credential if no token was given. Transient errors
+    /// are retried for `retry_period`.
+    async fn send(mut self, retry_period: Duration) -> reqwest::Result<SendOutcome> {
         if let Some(candidates) = &self.candidates {
             // The request was built for the first node, so point it at the chosen one.
             let node = Box::pin(candidates.chosen.get_or_init(|| candidates.choose())).await;
@@ -354,44 +363,57 @@ impl Request {
         let (client, request) = builder.build_split();
         let request = request?;
 
-        let mut redirects = 0;
-        let Some(first_attempt) = request.try_clone() else {
-            // A request with a streaming body can be sent only once, so it cannot follow a
-            // redirect.
-            return SendOutcome::from_response(client.execute(request).await?).await;
-        };
-        let mut outcome = SendOutcome::from_response(client.execute(first_attempt).await?).await?;
-        while let SendOutcome::Misdirected(problem) = &outcome
-            && redirects < REDIRECTS_MAX
-        {
-            let Some(response) =
-                send_to_first_reachable(&client, &request, redirect_urls(request.url(), problem)).await?
-            else {
-                break;
+        let deadline = Instant::now() + retry_period;
+        let mut should_report_wait = std::io::stderr().is_terminal();
+        loop {
+            let Some(attempt) = request.try_clone() else {
+                // A request with a streaming body can be sent only once.
+                return SendOutcome::from_response(client.execute(request).await?).await;
             };
-            outcome = SendOutcome::from_response(response).await?;
-            redirects += 1;
+            let response = match Box::pin(follow_redirects(&client, attempt, &request)).await? {
+                SendOutcome::Response(response)
+                    if response.status() == StatusCode::SERVICE_UNAVAILABLE && !retry_period.is_zero() =>
+                {
+                    response
+                }
+                outcome => return Ok(outcome),
+            };
+
+            let body = response.bytes().await?;
+            let Some(problem) = transient_problem(&body) else { return Ok(SendOutcome::Unavailable(body)) };
+            let delay = problem.retry_after_ms.map_or(RETRY_DELAY, Duration::from_millis);
+            if delay >= deadline.saturating_duration_since(Instant::now()) {
+                return Ok(SendOutcome::Unavailable(body));
+            }
+            if should_report_wait {
+                eprint_line(&format!("waiting for up to {} s: {}", retry_period.as_secs(), problem.detail));
+                should_report_wait = false;
+            }
+            tokio::time::sleep(delay).await;
         }
-        Ok(outcome)
     }
 
-    /// Sends the request and returns the HTTP status and body, including for error statuses.
+    fn retry_period(&self) -> Duration {
+        if self.is_probe { Duration::ZERO } else { RETRY_PERIOD }
+    }
+
+    /// Sends the request once, and returns the HTTP status and body, including for error statuses.
     pub async fn status_and_text(self) -> reqwest::Result<(u16, String)> {
-        let outcome = self.send().await?;
+        let outcome = self.send(Duration::ZERO).await?;
         Ok((outcome.status().as_u16(), String::from_utf8_lossy(&outcome.bytes().await?).into_owned()))
     }
 
-    /// Sends the request and returns the response without reading its body, including for error
+    /// Sends the request once, and returns the response without reading its body, including for error
     /// statuses. Returns `None` if the request was redirected to nodes that are unreachable.
     pub async fn response(self) -> reqwest::Result<Option<Response>> {
-        Ok(match self.send().await? {
+        Ok(match self.send(Duration::ZERO).await? {
             SendOutcome::Response(response) => Some(response),
-            SendOutcome::Misdirected(_) | SendOutcome::Withheld(_) => None,
+            SendOutcome::Misdirected(_) | SendOutcome::Unavailable(_) | SendOutcome::Withheld(_) => None,
         })
     }
 
-    /// Like [`Request::status_and_text`], but converts a transport failure to an error with advice
-    /// and an exit code.
+    /// Like [`Request::status_and_text`], but retries transient errors, and converts a transport
+    /// failure to an error with advice and an exit code.
     pub async fn status_and_text_with_advice(self) -> anyhow::Result<(u16, String)> {
         let (status, bytes) = Box::pin(self.exchange()).await?;
         Ok((status.as_u16(), String::from_utf8_lossy(&bytes).into_owned()))
@@ -407,8 +429,9 @@ impl Request {
 
         let address = self.address.clone();
         let warns_if_stale = !self.is_probe;
+        let retry_period = self.retry_period();
         let to_error = |error: reqwest::Error| transport_error(&address, &error);
-        let outcome = self.send().await.map_err(to_error)?;
+        let outcome = self.send(retry_period).await.map_err(to_error)?;
         let status = outcome.status();
         if let SendOutcome::Response(response) = &outcome
             && warns_if_stale
@@ -429,7 +452,9 @@ impl Request {
     /// effective timeout, so the caller must enforce its own idle timeout.
     pub async fn open_stream(self) -> Result<Response, OpenError> {
         let address = self.address.clone();
-        let error = match tokio::time::timeout(REQUEST_TIMEOUT, self.with_timeout(STREAM_TIMEOUT).send()).await {
+        let retry_period = self.retry_period();
+        let opening = self.with_timeout(STREAM_TIMEOUT).send(retry_period);
+        let error = match tokio::time::timeout(REQUEST_TIMEOUT, opening).await {
             Ok(Ok(SendOutcome::Response(response))) if response.status().is_success() => return Ok(response),
             Ok(Ok(outcome)) => {
                 let status = outcome.status();
@@ -479,6 +504,8 @@ enum SendOutcome {
     Response(Response),
     /// The body of a 421 Misdirected Request response, which is how a node redirects a request.
     Misdirected(Bytes),
+    /// The body of a 503 Service Unavailable response that is not retried again.
+    Unavailable(Bytes),
     /// The request was not sent, because the stored credential was withheld. The text is the next step.
     Withheld(String),
 }
@@ -495,6 +522,7 @@ impl SendOutcome {
         match self {
             Self::Response(response) => response.status(),
             Self::Misdirected(_) => StatusCode::MISDIRECTED_REQUEST,
+            Self::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
             Self::Withheld(_) => StatusCode::FORBIDDEN,
         }
     }
@@ -502,13 +530,36 @@ impl SendOutcome {
     async fn bytes(self) -> reqwest::Result<Bytes> {
         match self {
             Self::Response(response) => response.bytes().await,
-            Self::Misdirected(bytes) => Ok(bytes),
+            Self::Misdirected(bytes) | Self::Unavailable(bytes) => Ok(bytes),
             // This is not one of a node's codes, whose general advice would be to use an API key.
             Self::Withheld(advice) => {
                 Ok(serde_json::json!({ "code": "person-required", "detail": advice }).to_string().into())
             }
         }
     }
+}
+
+/// Sends `attempt`, a copy of `request`. If the node responds with a redirect, sends the request again
+/// to the first endpoint in the redirect that accepts a connection.
+async fn follow_redirects(
+    client: &reqwest::Client,
+    attempt: reqwest::Request,
+    request: &reqwest::Request,
+) -> reqwest::Result<SendOutcome> {
+    let mut outcome = SendOutcome::from_response(client.execute(attempt).await?).await?;
+    for _ in 0..REDIRECTS_MAX {
+        let SendOutcome::Misdirected(problem) = &outcome else { break };
+        let urls = redirect_urls(request.url(), problem);
+        let Some(response) = send_to_first_reachable(client, request, urls).await? else { break };
+        outcome = SendOutcome::from_response(response).await?;
+    }
+    Ok(outcome)
+}
+
+/// Returns the error in the body of a response, if it has one of the [`TRANSIENT_CODES`].
+fn transient_problem(body: &[u8]) -> Option<Problem> {
+    let problem: Problem = serde_json::from_slice(body).ok()?;
+    TRANSIENT_CODES.contains(&problem.code).then_some(problem)
 }
 
 /// Warns once per command that a node has responded from its last known configuration.
@@ -661,7 +712,9 @@ fn truncate(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use nethical_protocol::api::RemoveLimit;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use nethical_protocol::api::{ListTenants, RemoveLimit};
 
     use super::*;
     use crate::output::exit_code;
@@ -765,6 +818,37 @@ mod tests {
         let outcome = admin.anonymous().request(Method::POST, &["v1", "holds"], &[]).status_and_text().await;
 
         assert_eq!(outcome.expect("a response").0, 307);
+    }
+
+    /// Lists the tenants on a node whose first response is the error `code`. Returns whether that succeeded.
+    async fn succeeds_after(code: Code) -> bool {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("an address").to_string();
+        let has_failed = Arc::new(AtomicBool::new(false));
+        tokio::spawn(crate::serve::serve::<(), _>(listener, 1, move |_| {
+            let is_first = !has_failed.swap(true, Ordering::SeqCst);
+            async move {
+                if !is_first {
+                    return crate::serve::respond(StatusCode::OK, "application/json", "[]");
+                }
+                let status = StatusCode::from_u16(code.status()).expect("a status");
+                let problem = serde_json::to_string(&Problem::new(code, "failed").retry_after_ms(1)).expect("JSON");
+                crate::serve::respond(status, "application/problem+json", problem)
+            }
+        }));
+
+        let admin = AdminClient::new(&address, None).expect("an address").anonymous();
+        admin.call(ListTenants {}).await.is_ok()
+    }
+
+    #[tokio::test]
+    async fn a_request_is_repeated_after_an_election_but_never_if_it_may_have_had_an_effect() {
+        for code in [Code::NoQuorum, Code::NotLeader, Code::NotReady, Code::ControlGroupUnreachable] {
+            assert!(succeeds_after(code).await, "{code}");
+        }
+        for code in Code::ALL.iter().filter(|code| code.class() != Class::Retry) {
+            assert!(!succeeds_after(*code).await, "{code}");
+        }
     }
 
     #[test]

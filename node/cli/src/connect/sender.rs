@@ -30,7 +30,7 @@ use crate::connect::current::Selection;
 use crate::connect::http::AdminClient;
 use crate::connect::profile::Profile;
 use crate::connect::{local, logins};
-use crate::output::{self, Exit, ExitError, eprint_line, exit_error};
+use crate::output::{self, Exit, eprint_line, exit_error, has_code};
 
 /// The TLS server name that every node certificate contains.
 const SERVER_NAME: &str = "localhost";
@@ -281,10 +281,6 @@ fn build_client(builder: Builder) -> anyhow::Result<Client> {
     builder
         .build()
         .map_err(|error| exit_error(Exit::Usage, format!("{error}; use http://host:port or quic://host:port")))
-}
-
-fn has_code(error: &anyhow::Error, code: Code) -> bool {
-    error.downcast_ref::<ExitError>().is_some_and(|exit_cause| exit_cause.code.as_deref() == Some(code.as_str()))
 }
 
 /// Returns the reason why a missing tenant should not be created automatically, if there is one.

@@ -14,7 +14,8 @@ use super::*;
 /// # Errors
 /// After `deadline`, fails with exit code 10 and reports what it was still waiting for.
 pub async fn until_settled(admin: &AdminClient, deadline: Instant) -> anyhow::Result<()> {
-    let members = admin.call(ListMembers {}).await?;
+    // These members only provide other nodes to poll, so a stale list needs no warning.
+    let members: MemberList = admin.prepare(&ListMembers {}).probe().json().await?;
 
     let servers = ServerPool::new(admin.clone(), &members);
     let members = wait::poll_until(servers, ListMembers {}, deadline, pending_move).await?;

@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use nethical_protocol::api::MoveStep;
+use nethical_protocol::status::PartitionStatus;
 use nethical_protocol::topology::{Addresses, Member};
 
 use super::*;
