@@ -150,6 +150,13 @@ impl LocalReplicas {
         self.wal.is_stalled() || self.audit_stores.read().values().any(|store| store.is_stalled(now))
     }
 
+    /// Returns the nodes of a group's voters. They come from Raft's committed membership if this node is one
+    /// of them, and otherwise from the topology, which is updated shortly afterwards.
+    pub fn voters(&self, group: GroupId) -> Vec<NodeId> {
+        let committed = self.replica(group).and_then(|replica| replica.committed_voters());
+        committed.unwrap_or_else(|| self.topology.confirmed_voters(group))
+    }
+
     /// Returns `true` if this node's replica is the only voter of `group`. Learners do not count,
     /// because a replica becomes a voter only after it has copied the audit log.
     pub(crate) fn is_only_replica(&self, group: GroupId) -> bool {
@@ -344,7 +351,7 @@ impl LocalReplicas {
     /// nearly full.
     pub fn refuses_appends(&self, group: GroupId) -> bool {
         self.host_status.refuses_appends(self.options.node, || {
-            (self.topology.desired_nodes(group), self.env.presence.present_nodes())
+            (self.topology.confirmed_voters(group), self.env.presence.present_nodes())
         })
     }
 }

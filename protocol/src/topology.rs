@@ -203,6 +203,26 @@ impl ReplicaPlacement {
         self.desired.iter().chain(&self.former).copied()
     }
 
+    /// Returns the nodes that a quorum has last confirmed as the voters. During a move, they differ from
+    /// the desired nodes, which may never become voters.
+    pub fn confirmed_voters(&self) -> &[NodeId] {
+        self.earlier_desired.first().unwrap_or(&self.desired)
+    }
+
+    /// Returns every set of nodes that may be the current voters. There are several only during a move.
+    pub fn possible_voter_sets(&self) -> impl Iterator<Item = &[NodeId]> {
+        self.earlier_desired.iter().chain([&self.desired]).map(Vec::as_slice)
+    }
+
+    /// Returns `true` if the nodes that `is_available` accepts may form a quorum. The result is certain
+    /// if it is `false` or the placement is settled.
+    pub fn may_have_quorum(&self, is_available: impl Fn(NodeId) -> bool) -> bool {
+        self.possible_voter_sets().any(|voters| {
+            let available = voters.iter().filter(|node| is_available(**node)).count();
+            available * 2 > voters.len()
+        })
+    }
+
     /// Returns `true` if `node` should be running a replica of the partition. Former nodes may
     /// still be voters, so they are included until a quorum has confirmed the new Raft membership
     /// (`is_settled`).

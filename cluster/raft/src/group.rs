@@ -467,6 +467,19 @@ impl Group {
         }
     }
 
+    /// Returns the nodes of the voters in the latest committed membership, which during joint consensus
+    /// are the old and the new voters. Returns `None` if this replica is not one of these voters, because
+    /// the membership of a learner or a removed replica may be arbitrarily old.
+    pub fn committed_voters(&self) -> Option<Vec<NodeId>> {
+        let metrics = self.inner.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let membership = metrics.committed_membership_config.membership();
+        if !membership.voter_ids().any(|replica| replica == self.inner.replica.0) {
+            return None;
+        }
+        Some(membership.voter_ids().filter_map(|replica| membership.get_node(&replica).copied()).collect())
+    }
+
     /// Returns the time since a quorum last acknowledged this leader. Returns `None` if this
     /// replica is not the leader or has not been acknowledged yet.
     pub fn since_quorum_ack(&self) -> Option<Duration> {

@@ -316,7 +316,9 @@ async fn rotate_key(
     nethical_env::fault_point(&*rotation.env.clock, "seeds.made").await;
 
     let peers = signing_peers(rotation);
-    let signing_nodes = peers.len() + 1;
+    let mut voting_signers: BTreeSet<NodeId> =
+        audited_groups(rotation).flat_map(|group| rotation.replicas.voters(group)).collect();
+    voting_signers.retain(|node| *node == rotation.options.node || peers.contains(node));
     let request = SigningKeyRequestV1::Put(new_key);
     let responses = join_all(peers.iter().map(|node| call(rotation, *node, &request))).await;
     let acks = peers.iter().zip(&responses).filter(|(_, response)| **response == Some(SigningKeyResponseV1::Stored));
@@ -325,8 +327,8 @@ async fn rotate_key(
     *rotation.awaited_nodes.lock() = peers.into_iter().filter(|node| !holders.contains(node)).collect();
 
     // Every audit log needs a replica that can sign as soon as the key is active.
-    let is_quorum = holders.len() > signing_nodes / 2;
-    let has_holder = |group| rotation.topology.desired_nodes(group).iter().any(|node| holders.contains(node));
+    let is_quorum = holders.intersection(&voting_signers).count() > voting_signers.len() / 2;
+    let has_holder = |group| rotation.replicas.voters(group).iter().any(|node| holders.contains(node));
     if !is_quorum || !audited_groups(rotation).all(has_holder) {
         return Err(Problem::new(
             Code::NoQuorum,

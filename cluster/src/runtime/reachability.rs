@@ -45,12 +45,11 @@ impl Rpc {
         self.leader_searches.lock().is_leaderless(group, self.env.clock.now())
     }
 
-    /// Returns `true` if too few of a group's replicas are reachable to form a quorum. While replicas
-    /// move, this counts nodes that may not be voters, so `false` does not imply a quorum.
+    /// Returns `true` if too few of a group's voters are reachable to form a quorum. While replicas
+    /// move, the voters are uncertain, so `false` does not imply a quorum.
     pub fn is_quorum_unreachable(&self, group: GroupId) -> bool {
-        let voters = self.topology.desired_nodes(group).len();
-        let reachable = self.topology.holders(group).into_iter().filter(|node| self.is_reachable(*node)).count();
-        voters > 0 && reachable <= voters / 2
+        let topology = self.topology.latest();
+        topology.placement(group).is_some_and(|placement| !placement.may_have_quorum(|node| self.is_reachable(node)))
     }
 
     /// Returns the other nodes that may have a replica of `group`, with the reachable ones first.

@@ -200,10 +200,17 @@ impl TopologyWatch {
         self.latest().was_dropped(group)
     }
 
-    /// Returns the nodes that should have a replica of `group`, with the preferred leader first.
+    /// Returns the nodes that should have a replica of `group`, with the preferred leader first. They are
+    /// a plan, so do not use them to count a quorum.
     pub fn desired_nodes(&self, group: GroupId) -> Vec<NodeId> {
         let topology = self.latest();
         topology.placement(group).map(|placement| placement.desired.clone()).unwrap_or_default()
+    }
+
+    /// Returns the nodes that a quorum of `group` has last confirmed as its voters.
+    pub fn confirmed_voters(&self, group: GroupId) -> Vec<NodeId> {
+        let topology = self.latest();
+        topology.placement(group).map(|placement| placement.confirmed_voters().to_vec()).unwrap_or_default()
     }
 
     /// Returns the nodes that may store data or keys of `group`: first the nodes that should have a

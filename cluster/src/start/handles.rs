@@ -1,6 +1,6 @@
 //! Constructs the features of a node and passes each one the handles that it depends on.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
 
@@ -60,7 +60,7 @@ use crate::runtime::api::{Handlers, ReadBarrier};
 use crate::runtime::backup_state::BackupState;
 use crate::runtime::host_status::HostStatus;
 use crate::runtime::live_keyring::LiveKeyring;
-use crate::runtime::log_time::ClockMonitor;
+use crate::runtime::log_time::{ClockMonitor, Voters};
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{Rpc, RpcHandlers};
 use crate::runtime::tasks::Supervision;
@@ -173,8 +173,9 @@ impl NodeHandles {
         let active_tenants = Arc::<ActiveTenants>::default();
         let pools = Pools { normal: env.evaluation_pool.clone(), low_priority: env.low_priority_pool.clone() };
         let scheduler = Scheduler::start(&env.scope, env.clock.clone(), pools, active_tenants.clone());
-        let voters_topology = topology.clone();
-        let control_voters = Box::new(move || voters_topology.desired_nodes(GroupId::CONTROL));
+        // The replicas need the clock monitor, which in turn refers weakly to their membership.
+        let replicas_for_clock = Arc::new(OnceLock::new());
+        let control_voters = control_voters(replicas_for_clock.clone());
         let clock_monitor = Arc::new(ClockMonitor::new(options.node, control_voters, options.clock_jump_max_s));
         let host_status = Arc::<HostStatus>::default();
         let index_cache = IndexCache::new(INDEX_CACHE_BYTES_MAX);
@@ -241,6 +242,7 @@ impl NodeHandles {
             checksums = Checksums { uses: env, rpc, replicas; defaults: comparisons; }
             upgrades = Upgrades { uses: control, checksums; }
         }
+        replicas_for_clock.get_or_init(|| Arc::downgrade(&replicas));
         let decider = Decider::new(router.clone());
         features! {
             handles = NodeHandles { uses: env, options, topology, keyring, host_status, rpc, supervision, control_cache,
@@ -340,4 +342,13 @@ impl NodeHandles {
             handlers: Arc::new(handlers),
         }
     }
+}
+
+/// Returns the function with which the clock monitor looks up the control group's voters. The result is
+/// empty until `replicas` is set and after the node has stopped.
+fn control_voters(replicas: Arc<OnceLock<Weak<LocalReplicas>>>) -> Voters {
+    Box::new(move || match replicas.get().and_then(Weak::upgrade) {
+        Some(replicas) => replicas.voters(GroupId::CONTROL),
+        None => Vec::new(),
+    })
 }

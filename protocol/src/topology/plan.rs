@@ -201,9 +201,26 @@ impl Topology {
                 // The group is not moving. It has only reached its maximum number of moves.
                 None
             } else {
-                self.plan_repair(placement, reachable, eligible_hosts)
+                self.plan_repair(placement, reachable, eligible_hosts).or_else(|| self.plan_undo_growth(placement))
             }
         })
+    }
+
+    /// Returns a change that ends a move which only adds nodes, if all of these nodes are departing. That
+    /// happens when an operator removes nodes that have failed to join.
+    ///
+    /// The added nodes must be a majority of the desired ones. If they were already voters, the group
+    /// would have no quorum without them, so this change cannot shrink a working group.
+    fn plan_undo_growth(&self, placement: &ReplicaPlacement) -> Option<Change> {
+        let mut staying = placement.desired.clone();
+        staying.retain(|node| self.state(*node).is_some_and(|state| !state.is_departing()));
+
+        let voters = placement.confirmed_voters();
+        let are_only_voters_staying = staying.len() == voters.len() && voters.iter().all(|node| staying.contains(node));
+        if !are_only_voters_staying || staying.len() * 2 >= placement.desired.len() {
+            return None;
+        }
+        Some(self.placement_change(placement, staying))
     }
 
     /// Returns a change that replaces a Raft group's departing or presumed-dead nodes and brings

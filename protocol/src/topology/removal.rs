@@ -124,11 +124,10 @@ impl Topology {
     /// The result is certain for a settled placement. During a move, the topology does not know which
     /// of the move's sets of nodes are the voters, so it returns `true` if any of them lacks a quorum.
     pub fn may_lose_quorum(&self, placement: &ReplicaPlacement, node: NodeId) -> bool {
-        let is_missing_quorum = |voters: &Vec<NodeId>| {
+        let is_missing_quorum = |voters: &[NodeId]| {
             voters.iter().filter(|voter| **voter == node || self.has_left(**voter)).count() * 2 >= voters.len()
         };
-        placement.is_open
-            && (is_missing_quorum(&placement.desired) || placement.earlier_desired.iter().any(is_missing_quorum))
+        placement.is_open && placement.possible_voter_sets().any(is_missing_quorum)
     }
 
     /// Checks that a node can be forgotten. Unlike a request to leave, this states a fact, so capacity,

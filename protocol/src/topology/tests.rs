@@ -534,3 +534,43 @@ fn an_upgrade_is_finalized_only_if_every_member_supports_it_and_then_excludes_ol
     assert!(admit(old).is_err_and(|reason| reason.contains("too old")));
     assert_eq!(admit(new), Ok(true));
 }
+
+/// Returns a single node whose groups are moving to itself and two new nodes.
+fn growing_to_three() -> Topology {
+    let mut topology = bootstrapped(1, 1, 1);
+    join(&mut topology, "region-0");
+    join(&mut topology, "region-0");
+    for _ in 0..topology.groups.len() {
+        let change = topology.next_change(&all(&topology), NONE).expect("a group has one replica");
+        apply_checked(&mut topology, &change);
+    }
+    assert!(topology.groups.iter().all(|placement| placement.desired.len() == 3 && !placement.is_settled));
+    topology
+}
+
+#[test]
+fn nodes_that_are_not_voters_yet_are_not_needed_for_a_quorum() {
+    let mut topology = growing_to_three();
+    let has_quorum_alone = |topology: &Topology| topology.groups[0].may_have_quorum(|node| node == NodeId(1));
+    assert_eq!(topology.groups[0].confirmed_voters(), [NodeId(1)]);
+    assert!(has_quorum_alone(&topology));
+
+    settle(&mut topology);
+    assert_eq!(topology.groups[0].confirmed_voters().len(), 3);
+    assert!(!has_quorum_alone(&topology));
+}
+
+#[test]
+fn forgetting_the_nodes_that_failed_to_join_ends_the_moves_to_them() {
+    let mut topology = growing_to_three();
+    for node in [NodeId(2), NodeId(3)] {
+        apply_checked(&mut topology, &Change::MemberStateChanged { node, state: MemberState::Lost });
+    }
+
+    while let Some(change) = topology.next_change(&all(&topology), NONE) {
+        apply_checked(&mut topology, &change);
+    }
+    for placement in &topology.groups {
+        assert_eq!(placement.desired, [NodeId(1)], "partition {}", placement.group);
+    }
+}

@@ -119,7 +119,8 @@ async fn create_checkpoint(
 
     let log = store.log();
     let own_node = proofs.options.node;
-    let peers: Vec<_> = proofs.topology.desired_nodes(log.group).into_iter().filter(|node| *node != own_node).collect();
+    let peers: Vec<_> =
+        proofs.topology.confirmed_voters(log.group).into_iter().filter(|node| *node != own_node).collect();
     let request = CosignRequestV1 { group: log.group.0, era: log.era, size, root };
     let requests = peers.iter().map(|node| proofs.rpc.call_while_reachable(*node, &request, COSIGN_TIMEOUT));
     let responses = join_all(requests).await.into_iter().flatten().flatten();

@@ -18,9 +18,9 @@ use crate::replicas::leaders::{control_leader, local_control_replica};
 const COVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns `true` if the checkpoint `note` has cosignatures from a majority of the group's
-/// replicas.
+/// voters.
 pub(crate) fn has_quorum_cosigned(proofs: &Proofs, group: GroupId, note: &str) -> bool {
-    cosignature_count(note) > proofs.topology.desired_nodes(group).len() / 2
+    cosignature_count(note) > proofs.topology.confirmed_voters(group).len() / 2
 }
 
 /// Returns the size of the newest checkpoint of `log` in the cluster log, and the index of its

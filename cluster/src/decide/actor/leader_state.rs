@@ -212,7 +212,7 @@ impl LeaderState {
     fn check_disk_space(&self) -> Result<(), Problem> {
         let topology = self.context.topology.latest();
         let env = &self.context.env;
-        let members = topology.placement(self.group()).map_or(&[][..], |placement| &placement.desired);
+        let members = topology.placement(self.group()).map_or(&[][..], |placement| placement.confirmed_voters());
         self.context.host_status.check_space(members, || env.presence.present_nodes())
     }
 

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use itertools::Itertools;
 
 use nethical_audit::keys::kek_file::KeyEncryptionKey;
 use nethical_audit::keys::subject::{derive_descendant, kek_id};
@@ -232,13 +233,23 @@ async fn rotate_key(erasure: &Erasure, replica: &PartitionReplica, leader_state:
     };
     nethical_env::fault_point(&*erasure.env.clock, "ring.made").await;
     let own_node = erasure.options.node;
-    let replica_nodes = erasure.topology.desired_nodes(group);
+    let voters = erasure.replicas.voters(group);
+    let desired_nodes = erasure.topology.desired_nodes(group);
     let request = KekRequestV1::Put { group: group.0, sequence, key };
-    let others = replica_nodes.iter().filter(|node| **node != own_node);
-    let responses = join_all(others.map(|node| call(erasure, *node, &request))).await;
-    // This node has stored the key too.
-    let copies = 1 + responses.into_iter().filter(|response| *response == Some(KekResponseV1::Stored)).count();
-    if copies <= replica_nodes.len() / 2 {
+    let others: Vec<NodeId> =
+        desired_nodes.iter().chain(&voters).copied().unique().filter(|node| *node != own_node).collect();
+    let responses = join_all(others.iter().map(|node| call(erasure, *node, &request))).await;
+    let mut holders = vec![own_node];
+    for (node, response) in others.into_iter().zip(responses) {
+        if response == Some(KekResponseV1::Stored) {
+            holders.push(node);
+        }
+    }
+
+    // During a move, both the current and the future voters must be able to survive the loss of a node.
+    let is_on_majority =
+        |nodes: &[NodeId]| nodes.iter().filter(|node| holders.contains(node)).count() * 2 > nodes.len();
+    if !is_on_majority(&voters) || !is_on_majority(&desired_nodes) {
         return Err(Problem::new(Code::NoQuorum, "cannot store the new key-encryption key on a quorum of nodes"));
     }
     nethical_env::fault_point(&*erasure.env.clock, "ring.held").await;

@@ -193,12 +193,11 @@ impl Membership {
         Ok(format!("{detail}; run `nethical status`"))
     }
 
-    /// Returns `true` if this node reaches a majority of the nodes of `group`.
+    /// Returns `true` if this node reaches a majority of the nodes that may be the voters of `group`.
     fn reaches_quorum(&self, group: GroupId) -> bool {
-        let nodes = self.topology.desired_nodes(group);
         let reachable = self.env.presence.present_nodes();
-        let reached = nodes.iter().filter(|node| **node == self.options.node || reachable.contains(node));
-        reached.count() * 2 > nodes.len()
+        let is_reached = |node: NodeId| node == self.options.node || reachable.contains(&node);
+        self.topology.latest().placement(group).is_some_and(|placement| placement.may_have_quorum(is_reached))
     }
 
     fn check_policy(&self) -> Result<String, String> {
