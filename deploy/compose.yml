@@ -14,7 +14,7 @@ services:
     command: ["dev", "--data", "/var/lib/nethical/dev"]
     network_mode: host
     init: true
-    stop_grace_period: 30s
+    stop_grace_period: 40s
     volumes:
       - nethical:/var/lib/nethical
 

@@ -66,8 +66,8 @@ pub const NODES_MAX: u64 = REGIONS.len() as u64;
 const PEER_PORT_OFFSET: u16 = 100;
 /// Default data directory of a development cluster.
 const DATA_DEFAULT: &str = "nethical-data";
-/// How long a node may take to shut down before it is killed.
-const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a node may take to shut down before it is killed. This includes its drain.
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The options of a development cluster.
 #[derive(Debug, Args)]

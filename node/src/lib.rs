@@ -18,7 +18,6 @@ mod cli;
 mod config;
 mod demo;
 mod dev;
-mod drain;
 mod files;
 mod host;
 mod keyring;

@@ -48,7 +48,7 @@ use crate::renewal::{self, ListenerTls};
 use crate::signals::wait_for_signal;
 use crate::supervisor::tunnel::Tunnels;
 use crate::supervisor::{TaskSupervisor, remote};
-use crate::{backup, drain, telemetry};
+use crate::{backup, telemetry};
 
 mod decommission;
 mod ledger_metrics;
@@ -248,8 +248,6 @@ async fn serve_in_scope(
         bans,
     ));
     remote::spawn(TaskSupervisor(handles.supervision.clone()), tunnels);
-    let undraining = (config.drain_on_stop_s > 0)
-        .then(|| scope.spawn(drain::undrain_when_ready(Arc::new(handles.service(|_| ())), config.node)));
     tracing::info!(node = %config.node, region = %config.region, zone = %config.zone, http = %config.http_listen, quic = %config.quic_listen, "listeners are open");
 
     let mut stop_reason = handles.membership.stop_reason.subscribe();
@@ -267,10 +265,8 @@ async fn serve_in_scope(
 
     tracing::info!("stopping");
     // Drain while the listeners are still open, so that agents are served during the transfer.
-    if let (Some(undraining), Ok(ExitReason::Stopped)) = (undraining, &exit_reason) {
-        undraining.abort();
-        let timeout = Duration::from_secs(config.drain_on_stop_s);
-        drain::drain(Arc::new(handles.service(|_| ())), config.node, timeout).await;
+    if matches!(exit_reason, Ok(ExitReason::Stopped)) {
+        handles.membership.drain(Duration::from_secs(config.drain_on_stop_s)).await;
     }
     stopping.send_replace(true);
     for server in listeners {

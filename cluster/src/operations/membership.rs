@@ -1,5 +1,6 @@
 //! API handlers and background tasks for cluster members, homes and replica placement.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -42,6 +43,7 @@ use status::status_for;
 pub(crate) mod bootstrap_record;
 pub(crate) mod clock_probes;
 mod diagnosis;
+mod drain;
 pub mod health;
 mod homes;
 mod initial_topology;
@@ -90,6 +92,8 @@ pub struct Membership {
     /// Set if the node must not keep running, for example because its configuration contradicts the
     /// bootstrap record. Setting it makes the process exit.
     pub stop_reason: watch::Sender<Option<StopReason>>,
+    /// Set once the node has been asked to stop; see [`Membership::drain`].
+    pub stop_requested: AtomicBool,
     /// The peers that responded to this node's latest request for the bootstrap record.
     pub bootstrap_responders: Mutex<Vec<NodeId>>,
     /// For each Raft group that this node leads, the learners (non-voting replicas) that have

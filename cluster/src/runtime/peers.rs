@@ -50,6 +50,8 @@ message! {
         pub is_clock_skewed: bool,
         /// Whether the node has not reached the control group for several seconds.
         pub is_missing_control_contact: bool,
+        /// Whether the node has been asked to stop, and is transferring its leadership.
+        pub is_stopping: bool,
         /// The running peers that the node cannot reach directly.
         pub broken_links: Vec<NodeId>,
         /// The peers whose probes have failed repeatedly. The cause may be the link or either node.

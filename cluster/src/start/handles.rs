@@ -221,7 +221,7 @@ impl NodeHandles {
             holds = Holds { uses: env, options, topology, control_cache, replicas, control, reader; }
             membership = Membership { uses: env, options, topology, keyring, clock_monitor, host_status, rpc,
                 control_cache, keys, context, replicas, control, signer; owns: started, cluster_id, initial_members;
-                defaults: stop_reason, discovery, bootstrap_responders, ready_learners, round_trips, lag; }
+                defaults: stop_reason, stop_requested, discovery, bootstrap_responders, ready_learners, round_trips, lag; }
             policy = Policies { uses: topology, compile_cache, control_cache, control, reader;
                 defaults: draft_semaphore; }
             quota = Quota { uses: env, options, topology, control_cache, replicas, control, reader, holds;

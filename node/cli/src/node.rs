@@ -37,7 +37,6 @@ mod wait;
 pub(crate) mod watch;
 
 use servers::ServerPool;
-pub use wait::pending_drain_reason;
 
 /// The interval between polls while waiting for a change.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -195,9 +195,8 @@ declare_settings! {
         "Size of the ballast file in bytes, or 0 for no file. The file reserves space that the node releases when its \
         disk is full. A disk counts as nearly full when its free space is below four times this size. A partition \
         stops making decisions while a majority of its nodes have nearly full disks.";
-    drain_on_stop_s: u64 = "node.drain_on_stop_s", Integer(0, 3600), default("0"),
-        "Maximum number of seconds for which a stopping node transfers its leadership to other nodes. Unless this is \
-        0, the node also undrains itself at every start.";
+    drain_on_stop_s: u64 = "node.drain_on_stop_s", Integer(0, 3600), default("10"),
+        "Maximum number of seconds for which a stopping node transfers its leadership to other nodes.";
     join_addresses: JoinAddresses = "join.address", Kind::Addresses, OPTIONAL,
         "The seeds: comma-separated peer addresses, as HOST or HOST:PORT, at which this node looks for its cluster at \
         every start. Use the same list on every node. A node without seeds is standalone.";

@@ -22,7 +22,7 @@ use crate::operations::membership::messages::{
 use crate::runtime::peers::NodeHealthV1;
 
 /// Interval between two probes of a peer.
-const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for a probe. The error in this node's estimate of a peer's clock is at most half of this
 /// value.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -134,6 +134,7 @@ impl Membership {
             is_disk_slow: self.replicas.wal.is_slow(),
             is_clock_skewed: self.context.check_clock().is_err(),
             is_missing_control_contact: since_control_contact.is_none_or(|elapsed| elapsed >= CONTROL_CONTACT_TIMEOUT),
+            is_stopping: self.is_stopping(),
             broken_links,
             flapping_links,
         }

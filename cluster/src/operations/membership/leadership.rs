@@ -46,6 +46,8 @@ enum UnfitReason {
     SlowDisk,
     /// The node will stop deciding at the revocation bound.
     NoControlContact,
+    /// The node is healthy enough to serve requests, but has been asked to stop.
+    Stopping,
     /// The leader can commit entries, but no other node can send it requests or ask for its vote.
     InboundBlocked,
     /// The node cannot append or timestamp entries.
@@ -57,7 +59,7 @@ enum UnfitReason {
 impl UnfitReason {
     /// Returns `true` if a node with this problem can still serve the other nodes.
     fn is_minor(self) -> bool {
-        matches!(self, Self::FlappingLink | Self::BrokenLink | Self::SlowDisk | Self::NoControlContact)
+        matches!(self, Self::FlappingLink | Self::BrokenLink | Self::SlowDisk | Self::NoControlContact | Self::Stopping)
     }
 }
 
@@ -78,7 +80,8 @@ fn unfit_reason(
         NodeFault::DiskSlow => UnfitReason::SlowDisk,
         fault => UnfitReason::Host(fault),
     });
-    host.max(control).max(link).max(flapping)
+    let stopping = health.is_stopping.then_some(UnfitReason::Stopping);
+    host.max(stopping).max(control).max(link).max(flapping)
 }
 
 /// A voter on another node that could take over leadership.
@@ -171,7 +174,9 @@ impl LeadershipRound {
             let candidates = candidates(membership, group, progress, index_min);
             let successor = choose_successor(unfit, &candidates);
             if let Some(successor) = self.after_grace(unfit, successor, now) {
-                if self.should_log(progress.term) {
+                if unfit == UnfitReason::Stopping {
+                    tracing::info!(partition = %group.id(), %successor, "transferring leadership before stopping");
+                } else if self.should_log(progress.term) {
                     tracing::warn!(partition = %group.id(), reason = ?unfit, %successor, "this node is unfit to \
                         lead; transferring leadership");
                 }
@@ -201,7 +206,11 @@ impl LeadershipRound {
             return None;
         }
         let waited = now.saturating_sub(*self.replaceable_since.get_or_insert(now));
-        successor.filter(|_| !unfit.is_minor() || waited >= MINOR_PROBLEM_GRACE)
+        let may_pass_by_itself = unfit.is_minor() && unfit != UnfitReason::Stopping;
+        if may_pass_by_itself && waited < MINOR_PROBLEM_GRACE {
+            return None;
+        }
+        successor
     }
 
     /// Returns `true` once per term. A replica on a hung disk cannot save its successor's vote, so it
@@ -219,6 +228,15 @@ impl LeadershipRound {
     fn successor_index_min(&mut self, last_index: u64) -> u64 {
         std::mem::replace(&mut self.last_index, last_index).saturating_sub(SUCCESSOR_LAG_ENTRIES_MAX)
     }
+}
+
+/// Returns `true` if this stopping node leads `group`, and another voter can take over once it has caught up.
+pub(super) fn can_hand_over(membership: &Membership, group: &Group) -> bool {
+    if !group.leadership().borrow().is_leader {
+        return false;
+    }
+    let candidates = candidates(membership, group, &group.progress(), 0);
+    choose_successor(UnfitReason::Stopping, &candidates).is_some()
 }
 
 fn hosts_replica(progress: &Progress, node: NodeId) -> bool {
@@ -379,7 +397,8 @@ mod tests {
 
     #[test]
     fn two_unfit_nodes_never_pass_leadership_back_and_forth() {
-        let reasons = [UnfitReason::BrokenLink, UnfitReason::NoControlContact, FULL, STALLED, SKEWED];
+        let reasons =
+            [UnfitReason::BrokenLink, UnfitReason::NoControlContact, UnfitReason::Stopping, FULL, STALLED, SKEWED];
         for first in reasons {
             assert_eq!(chosen(first, &[voter(2, Some(first)), voter(3, None)]), Some(3));
             for second in reasons {

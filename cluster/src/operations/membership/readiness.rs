@@ -66,12 +66,17 @@ impl Membership {
         checks
     }
 
-    /// Returns a failed check if this node is leaving the cluster. The node still serves requests, but
-    /// load balancers must stop sending them before it exits.
+    /// Returns a failed check if this node is stopping or leaving the cluster. The node still serves
+    /// requests, but load balancers must stop sending them before it exits.
     pub fn leaving_check(&self) -> Option<ReadyCheck> {
-        let is_leaving = self.topology.latest().member(self.options.node)?.state == MemberState::Leaving;
-        let detail = "this node is leaving the cluster".to_owned();
-        is_leaving.then(|| ReadyCheck { name: "membership".to_owned(), ok: false, detail })
+        let detail = if self.is_stopping() {
+            "this node is stopping"
+        } else if self.topology.latest().member(self.options.node)?.state == MemberState::Leaving {
+            "this node is leaving the cluster"
+        } else {
+            return None;
+        };
+        Some(ReadyCheck { name: "membership".to_owned(), ok: false, detail: detail.to_owned() })
     }
 
     /// Fails until this node has joined the cluster as a member and has the bootstrap record, which

@@ -11,7 +11,7 @@ spec:
     start: 1
   # Nodes need each other to become ready, so they must start in parallel.
   podManagementPolicy: Parallel
-  # Give a restarted node time to undrain itself before the next node is drained.
+  # Give a restarted node time to catch up before the next node stops.
   minReadySeconds: 10
   selector:
     matchLabels: {{- include "nethical.selector" . | nindent 6 }}
