@@ -275,13 +275,30 @@ impl Topology {
         Some(Change::MemberStateChanged { node: departed.node, state: MemberState::Left })
     }
 
-    /// Returns the next step in growing a home. The step either migrates hash slots to a partition
-    /// that has too few, or adds a partition for a node that does not lead one yet.
+    /// Returns the next step in growing a home. The step either adds a partition for a node that does
+    /// not lead one yet, or migrates hash slots to a partition that has too few.
+    ///
+    /// Slots migrate only once all new partitions are open, so that each slot moves directly to its final
+    /// partition. Filling one partition after another would take a quadratic number of handoffs.
     fn plan_growth(&self, reachable: &BTreeSet<NodeId>, eligible_hosts: &BTreeSet<NodeId>) -> Option<Change> {
         let mut growing = self.homes.iter().filter(|home| home.may_grow && self.lost_in(&home.spec.name).is_empty());
         growing.find_map(|home| {
-            self.plan_handoff(home, reachable).or_else(|| self.plan_new_partition(&home.spec, eligible_hosts))
+            let is_new = |placement: &&ReplicaPlacement| placement.home == home.spec.name && !placement.is_open;
+            match self.groups.iter().find(is_new) {
+                None => {
+                    self.plan_new_partition(&home.spec, eligible_hosts).or_else(|| self.plan_handoff(home, reachable))
+                }
+                // A node on which partitions keep failing to start must not block the others.
+                Some(new) if self.follows_dropped_partition(new) => self.plan_handoff(home, reachable),
+                Some(_) => None,
+            }
         })
+    }
+
+    /// Returns `true` if a partition was dropped between the home's previous partition and `new`.
+    fn follows_dropped_partition(&self, new: &ReplicaPlacement) -> bool {
+        let previous = self.partitions_of(&new.home).max().map_or(GroupId::FIRST_PARTITION, |group| group.0);
+        (previous..new.group.0).any(|id| self.was_dropped(GroupId(id)))
     }
 
     /// Plans a handoff that brings a home closer to the slot table that the ring assigns. The home's
@@ -333,8 +350,7 @@ impl Topology {
         let has_capacity =
             self.groups.iter().filter(|placement| placement.group.is_partition()).count() < PARTITIONS_MAX;
         let has_enough_partitions = home_groups.len() >= self.desired_partition_count(spec);
-        let is_setting_up_partition = || home_groups.iter().any(|placement| !placement.is_open);
-        if has_enough_partitions || is_setting_up_partition() || !has_capacity {
+        if has_enough_partitions || !has_capacity {
             return None;
         }
 

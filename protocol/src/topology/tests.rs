@@ -574,3 +574,70 @@ fn forgetting_the_nodes_that_failed_to_join_ends_the_moves_to_them() {
         assert_eq!(placement.desired, [NodeId(1)], "partition {}", placement.group);
     }
 }
+
+/// Returns a cluster of three nodes and three partitions that `count` further nodes have just joined.
+fn joined_at_once(count: u64) -> Topology {
+    let mut topology = bootstrapped(3, 3, 3);
+    for number in 0..count {
+        join(&mut topology, &format!("region-{}", number % 3));
+    }
+    topology
+}
+
+/// Completes the moves, setups and handoffs that are in progress, without planning new ones.
+fn finish_changes(topology: &mut Topology) {
+    for Handoff { id, slots, .. } in topology.handoffs().cloned().collect::<Vec<_>>() {
+        topology.apply(&Change::HandoffDecided { id, decision: HandoffDecision::Commit });
+        topology.apply(&Change::HandoffFinished { id, moved: slots });
+    }
+    for ReplicaPlacement { group, desired, former, is_open, .. } in topology.groups.clone() {
+        topology.apply(&Change::Settled { group, nodes: desired });
+        for node in former {
+            topology.apply(&Change::Wiped { group, node });
+        }
+        if !is_open {
+            topology.apply(&Change::PartitionOpened { group });
+        }
+    }
+}
+
+#[test]
+fn no_slot_moves_twice_when_several_nodes_join_at_once() {
+    let mut topology = joined_at_once(6);
+    let mut moved_slots = BTreeSet::new();
+    loop {
+        match topology.next_change(&all(&topology), NONE) {
+            Some(change) => apply_checked(&mut topology, &change),
+            None if topology.is_changing() => {
+                for slot in topology.handoffs().flat_map(|handoff| &handoff.slots) {
+                    assert!(moved_slots.insert(*slot), "{slot:?} moved twice");
+                }
+                finish_changes(&mut topology);
+            }
+            None => break,
+        }
+    }
+    assert_eq!(topology.partitions().count(), 9);
+    assert!(!moved_slots.is_empty());
+}
+
+#[test]
+fn a_partition_that_keeps_failing_to_start_does_not_block_handoffs_to_the_others() {
+    let mut topology = joined_at_once(2);
+    let add_partition = |topology: &mut Topology| loop {
+        let change = topology.next_change(&all(topology), NONE).expect("a node has no partition");
+        apply_checked(topology, &change);
+        if let Change::PartitionAdded { group, .. } = change {
+            return group;
+        }
+        finish_changes(topology);
+    };
+    let healthy = add_partition(&mut topology);
+    finish_changes(&mut topology);
+    let failing = add_partition(&mut topology);
+    apply_checked(&mut topology, &Change::PartitionDropped { group: failing });
+    add_partition(&mut topology);
+
+    let change = topology.next_change(&all(&topology), NONE);
+    assert!(matches!(&change, Some(Change::HandoffBegun(handoff)) if handoff.to == healthy), "{change:?}");
+}
