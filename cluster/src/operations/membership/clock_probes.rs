@@ -23,6 +23,10 @@ use crate::runtime::peers::NodeHealthV1;
 
 /// Interval between two probes of a peer.
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between two probes of a peer that does not respond.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum number of responsive peers in an additional round, like `k` in SWIM (Das et al., 2002).
+const INDIRECT_PROBES_MAX: usize = 3;
 /// Timeout for a probe. The error in this node's estimate of a peer's clock is at most half of this
 /// value.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -35,13 +39,22 @@ const PAD_EVERY_S: u64 = 3;
 /// transfer leadership before the node stops deciding at the revocation bound.
 const CONTROL_CONTACT_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Periodically probes all peers concurrently. The interval is shortened while any peer does not
-/// respond. Runs until the node stops.
+/// Probes all peers once per [`PROBE_INTERVAL`]. While a peer does not respond, there are additional
+/// rounds with [some of the peers](retry_targets). Runs until the node stops.
 pub async fn run(membership: Arc<Membership>) {
     let mut was_blocked = false;
-    loop {
+    let mut silent_peers = Vec::new();
+    let mut last_full_round = Duration::ZERO;
+    for round in 0_usize.. {
         membership.clock_monitor.record_local_clock(&*membership.env.clock);
-        let have_all_responded = probe_all(&membership).await;
+        let now = membership.env.clock.now();
+        let mut peers = membership.topology.peers();
+        if silent_peers.is_empty() || now + RETRY_INTERVAL > last_full_round + PROBE_INTERVAL {
+            last_full_round = now;
+        } else {
+            peers = retry_targets(peers, &silent_peers, round);
+        }
+        silent_peers = probe_peers(&membership, &peers).await;
 
         // A node is not probed while it is joining.
         if !membership.topology.latest().active_members().any(|member| member.node == membership.options.node) {
@@ -53,19 +66,44 @@ pub async fn run(membership: Arc<Membership>) {
         }
         was_blocked = inbound.is_err();
 
-        membership.env.clock.tick(if have_all_responded { PROBE_INTERVAL } else { PROBE_INTERVAL / 10 }).await;
+        membership.env.clock.tick(if silent_peers.is_empty() { PROBE_INTERVAL } else { RETRY_INTERVAL }).await;
     }
 }
 
-/// Probes all peers once. Returns `false` if any peer did not respond.
-pub(super) async fn probe_all(membership: &Membership) -> bool {
-    let peers = membership.topology.peers();
-    let is_suspected = |peer: &NodeId| membership.rpc.peers.lock().is_suspected(*peer);
-    let suspects: Vec<NodeId> = peers.iter().copied().filter(is_suspected).collect();
-    join_all(peers.iter().map(|peer| probe(membership, *peer, &suspects)))
-        .await
-        .into_iter()
-        .all(|has_responded| has_responded)
+/// Selects the peers for an additional round: those that did not respond, and a few others, which may be
+/// able to reach them. The others take turns. Probing all of them would multiply the traffic of a large
+/// cluster by ten whenever one node is down.
+fn retry_targets(peers: Vec<NodeId>, silent_peers: &[NodeId], round: usize) -> Vec<NodeId> {
+    let (mut targets, mut others): (Vec<NodeId>, Vec<NodeId>) =
+        peers.into_iter().partition(|peer| silent_peers.contains(peer));
+    if others.len() > INDIRECT_PROBES_MAX {
+        let first = round * INDIRECT_PROBES_MAX % others.len();
+        others.rotate_left(first);
+        others.truncate(INDIRECT_PROBES_MAX);
+    }
+    targets.extend(others);
+    targets.sort_unstable();
+    targets
+}
+
+/// Probes all peers once.
+pub(super) async fn probe_all(membership: &Membership) {
+    probe_peers(membership, &membership.topology.peers()).await;
+}
+
+/// Probes `peers` concurrently, and returns those that did not respond.
+async fn probe_peers(membership: &Membership, peers: &[NodeId]) -> Vec<NodeId> {
+    let mut suspects = membership.topology.peers();
+    suspects.retain(|peer| membership.rpc.peers.lock().is_suspected(*peer));
+    let results = join_all(peers.iter().map(|peer| probe(membership, *peer, &suspects))).await;
+
+    let mut silent_peers = Vec::new();
+    for (peer, has_responded) in peers.iter().zip(results) {
+        if !has_responded {
+            silent_peers.push(*peer);
+        }
+    }
+    silent_peers
 }
 
 /// Probes one peer. Returns `false` if it did not respond.
@@ -160,5 +198,24 @@ impl ConfirmClockRequestV1 {
         membership.clock_monitor.record_past_time(self.wall_ns);
         let partitions = membership.replicas.partitions();
         ConfirmClockResponseV1 { partitions: partitions.iter().map(|replica| replica.group.id()).collect() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn additional_rounds_probe_the_silent_peers_and_a_bounded_number_of_others_in_turn() {
+        let peers: Vec<NodeId> = (2..=100).map(NodeId).collect();
+        let silent_peers = [NodeId(7), NodeId(50)];
+        let mut probed = BTreeSet::new();
+        for round in 0..peers.len().div_ceil(INDIRECT_PROBES_MAX) {
+            let targets = retry_targets(peers.clone(), &silent_peers, round);
+            assert_eq!(targets.len(), silent_peers.len() + INDIRECT_PROBES_MAX);
+            assert!(silent_peers.iter().all(|peer| targets.contains(peer)));
+            probed.extend(targets);
+        }
+        assert_eq!(probed.len(), peers.len());
     }
 }
