@@ -274,6 +274,11 @@ impl Fleet {
         &self.inner.links
     }
 
+    /// Returns how many messages each node has sent to other nodes, unless the plan uses QUIC.
+    pub fn sent_messages(&self) -> BTreeMap<NodeId, u64> {
+        self.inner.network.sent_messages()
+    }
+
     /// Returns the number of datagrams sent between machines so far. It is 0 unless the plan uses
     /// QUIC.
     pub fn datagrams(&self) -> u64 {

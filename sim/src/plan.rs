@@ -349,6 +349,11 @@ pub enum AdminOpKind {
     },
     /// Admit the next spare node.
     Join,
+    /// Admit all spare nodes, one after another, and wait until the cluster has rebalanced.
+    Grow,
+    /// Count the messages between nodes, and time a hold on the multi-partition tenant. Then wait until
+    /// that tenant has exhausted its shared budget.
+    Measure,
     /// Remove a node from the cluster gracefully and permanently.
     Leave {
         /// Id of the node.
@@ -587,6 +592,8 @@ impl WorkloadSpec {
                 | AdminOpKind::IssueAndRevokeKey { .. }
                 | AdminOpKind::Flood
                 | AdminOpKind::Join
+                | AdminOpKind::Grow
+                | AdminOpKind::Measure
                 | AdminOpKind::FinalizeUpgrade
                 | AdminOpKind::RotateMasterKey
                 | AdminOpKind::Leave { .. }

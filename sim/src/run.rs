@@ -20,7 +20,7 @@ use nethical_env::{Clock, Scope, timeout};
 use nethical_protocol::api::{FsckNode, GetStats, StatsQuery};
 use nethical_protocol::ids::{GroupId, NodeId};
 
-use crate::check::history::{DecisionResponse, History};
+use crate::check::history::{DecisionResponse, History, Measurement};
 use crate::check::{CheckInput, notifications, sometimes, stats};
 use crate::engine::clock::SimClock;
 use crate::engine::rng;
@@ -107,6 +107,8 @@ pub struct Report {
     /// How often the run reached each coverage goal, lost power at each fault injection point, and
     /// took each `buggify!` path.
     pub seen: BTreeMap<String, u64>,
+    /// The results of the plan's `Measure` operations.
+    pub measurements: Vec<Measurement>,
     /// The violations found. The list is empty if the run passed.
     pub violations: Vec<Violation>,
 }
@@ -595,6 +597,7 @@ impl Run {
             healed_after_ms: recovery_time.map(|elapsed| elapsed.as_millis() as u64),
             is_inconclusive: (decided.len() as u64) < DECIDED_PER_S_MIN * plan.length_ms / 1_000,
             seen,
+            measurements: self.workload.history.measurements(),
             violations: self.workload.fleet.invariants().violations(),
         }
     }

@@ -41,6 +41,7 @@ mod flood;
 mod homes;
 mod keys;
 pub mod limits;
+mod measure;
 mod members;
 pub(crate) mod outages;
 mod quorum;
@@ -48,6 +49,8 @@ mod reservations;
 mod retention;
 mod sessions;
 
+/// Maximum number of spare machines to which clients send requests.
+const KNOWN_SPARES_MAX: u64 = 4;
 /// One in this many actions requests a receipt (an inclusion proof).
 const RECEIPT_ONE_IN: u32 = 4;
 /// Minimum deadline of a call. It is extended if [`DEADLINE_ROUND_TRIPS`] round trips take longer.
@@ -412,14 +415,21 @@ impl Workload {
         }
     }
 
-    /// Picks a random node.
+    /// Picks a random node, which may be down or may have left the cluster.
     pub fn random_node(&self, rng: &mut ChaCha12Rng) -> NodeId {
-        NodeId(rng.random_range(1..=self.fleet.spec().regions.len() as u64))
+        NodeId(rng.random_range(1..=self.known_node_count()))
     }
 
     fn another_node(&self, node: NodeId, rng: &mut ChaCha12Rng) -> NodeId {
-        let count = self.fleet.spec().regions.len() as u64;
+        let count = self.known_node_count();
         NodeId((node.0 - 1 + rng.random_range(1..count)) % count + 1)
+    }
+
+    /// Returns how many machines clients know of. They try a few spare machines before these have joined,
+    /// but not so many that they would rarely reach the cluster.
+    fn known_node_count(&self) -> u64 {
+        let highest_member = self.fleet.nodes().last().map_or(0, |node| node.0);
+        (highest_member + KNOWN_SPARES_MAX).min(self.fleet.spec().regions.len() as u64)
     }
 }
 

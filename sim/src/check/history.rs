@@ -105,6 +105,21 @@ pub struct HoldRecord {
     pub lift_invoked: Option<Duration>,
 }
 
+/// The result of one [`crate::plan::AdminOpKind::Measure`].
+#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
+pub struct Measurement {
+    /// Number of running nodes.
+    pub nodes: usize,
+    /// Number of open partitions.
+    pub partitions: usize,
+    /// Requests and responses that the average running node sent to other nodes, per second.
+    pub messages_per_s_mean: u64,
+    /// The same figure for the busiest node.
+    pub messages_per_s_max: u64,
+    /// Time from the request for a hold on a whole tenant until its acknowledgement, in milliseconds.
+    pub hold_ms: u64,
+}
+
 /// The combined history of all clients. Clones share the same state.
 #[derive(Clone, Default)]
 pub struct History {
@@ -115,6 +130,7 @@ pub struct History {
 struct Inner {
     operations: BTreeMap<String, Operation>,
     holds: Vec<HoldRecord>,
+    measurements: Vec<Measurement>,
     settlements: BTreeMap<DecisionId, Vec<SettleAttempt>>,
     succeeded_admin_ops: u64,
     failed_admin_ops: u64,
@@ -127,6 +143,24 @@ struct Inner {
 }
 
 impl History {
+    /// Records the result of a measurement.
+    pub fn record_measurement(&self, measurement: Measurement) {
+        self.inner.lock().measurements.push(measurement);
+    }
+
+    /// Returns the measurements in the order in which they were taken.
+    pub fn measurements(&self) -> Vec<Measurement> {
+        self.inner.lock().measurements.clone()
+    }
+
+    /// Returns `true` if the limit with the id `limit` has denied a request that was first sent after `since`.
+    pub fn has_denial_since(&self, limit: &str, since: Duration) -> bool {
+        self.inner.lock().operations.values().any(|operation| {
+            let is_denied = |response: &DecisionResponse| response.violated_limits.iter().any(|id| id == limit);
+            operation.invoked >= since && operation.response.as_ref().is_some_and(is_denied)
+        })
+    }
+
     /// Records the start of an attempt and returns the attempt's number, starting at 1.
     pub fn record_attempt(&self, action: &Action, now: Duration) -> u32 {
         let mut inner = self.inner.lock();

@@ -168,6 +168,16 @@ fn print_report(plan: &Plan, report: &Report, cpu_ns: u64) {
         "  logs       {} leaves, {} leader changes; all partitions had leaders again: {recovery}",
         report.leaves, report.leader_changes
     );
+    for measurement in &report.measurements {
+        println!(
+            "  measured   {} running nodes, {} partitions: {} messages/s per node (busiest: {}), hold acknowledged in {} ms",
+            measurement.nodes,
+            measurement.partitions,
+            measurement.messages_per_s_mean,
+            measurement.messages_per_s_max,
+            measurement.hold_ms
+        );
+    }
     if report.is_inconclusive {
         println!("  INCONCLUSIVE: too few decisions were made for the checks to be meaningful");
     }

@@ -65,6 +65,8 @@ struct State {
     last_response_at: BTreeMap<(NodeId, NodeId), Duration>,
     /// Time until which a link with limited bandwidth is busy.
     busy_until: BTreeMap<(NodeId, NodeId), Duration>,
+    /// Number of requests and responses that each node has sent.
+    sent_messages: BTreeMap<NodeId, u64>,
 }
 
 /// The state of one node's network endpoint.
@@ -131,6 +133,11 @@ impl Network {
         *endpoint = Endpoint { incarnation: endpoint.incarnation + 1, ..Endpoint::default() };
     }
 
+    /// Returns how many requests and responses each node has sent. Failed attempts to connect do not count.
+    pub fn sent_messages(&self) -> BTreeMap<NodeId, u64> {
+        self.inner.state.lock().sent_messages.clone()
+    }
+
     /// Shuts down the network and drops all in-flight messages.
     pub fn stop(&self) {
         self.inner.scope.kill();
@@ -172,6 +179,7 @@ impl Network {
                 _ => Err("the peer is unreachable"),
             };
         };
+        *state.sent_messages.entry(path.from).or_default() += 1;
         let latency = state.transit_time(path, &link, body.len(), now);
         let is_lost = state.chance(link.loss_permille) || link.is_too_large(body.len());
         let is_duplicated = state.chance(link.duplicate_permille);
@@ -284,6 +292,7 @@ impl Network {
             if !state.is_alive(path.to, receiver_incarnation) {
                 return;
             }
+            *state.sent_messages.entry(path.to).or_default() += 1;
             let latency = state.transit_time(return_path, &link, body.len(), self.inner.clock.true_time());
             (latency, state.chance(link.loss_permille) || link.is_too_large(body.len()))
         };
@@ -340,7 +349,14 @@ impl State {
     fn new(rng: ChaCha12Rng) -> Self {
         let endpoints = BTreeMap::new();
         let lanes = BTreeMap::new();
-        Self { rng, endpoints, lanes, last_response_at: BTreeMap::new(), busy_until: BTreeMap::new() }
+        Self {
+            rng,
+            endpoints,
+            lanes,
+            last_response_at: BTreeMap::new(),
+            busy_until: BTreeMap::new(),
+            sent_messages: BTreeMap::new(),
+        }
     }
 
     fn is_alive(&self, node: NodeId, incarnation: u64) -> bool {

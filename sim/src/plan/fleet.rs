@@ -109,10 +109,10 @@ impl FleetSpec {
 
     pub(super) fn validate(&self) -> anyhow::Result<()> {
         let node_count = self.regions.len();
-        ensure!((3..=20).contains(&node_count), "the fleet has {node_count} nodes; expected 3 to 20");
+        ensure!((3..=100).contains(&node_count), "the fleet has {node_count} nodes; expected 3 to 100");
         let regions: BTreeSet<&String> = self.regions.iter().collect();
         ensure!(regions.len() <= 10, "the fleet has {} regions; the maximum is 10", regions.len());
-        ensure!((1..=64).contains(&self.partitions), "partitions is {}; expected 1 to 64", self.partitions);
+        ensure!((1..=100).contains(&self.partitions), "partitions is {}; expected 1 to 100", self.partitions);
         ensure!((1..=node_count).contains(&self.replicas), "replicas is {}; expected 1 to {node_count}", self.replicas);
         let is_square =
             self.latency_ms.len() == node_count && self.latency_ms.iter().all(|row| row.len() == node_count);

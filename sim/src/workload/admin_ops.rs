@@ -65,6 +65,7 @@ impl Workload {
                 return self.run_prompt_injection(agent_name(agent), for_ms, &mut rng).await;
             }
             AdminOpKind::Flood => return Box::pin(self.flood(&mut rng)).await,
+            AdminOpKind::Measure => return Box::pin(self.measure(&mut rng)).await,
             AdminOpKind::Read { for_ms } => {
                 return self.read_repeatedly(for_ms, BodyAvailability::MayBeUnavailable, &mut rng).await;
             }
@@ -80,6 +81,7 @@ impl Workload {
             AdminOpKind::IssueAndRevokeKey { for_ms } => return self.issue_and_revoke_key(for_ms, &mut rng).await,
             AdminOpKind::RotateKeys { overlap_s, node } => return self.rotate_keys(overlap_s, node, &mut rng).await,
             op @ (AdminOpKind::Join
+            | AdminOpKind::Grow
             | AdminOpKind::Leave { .. }
             | AdminOpKind::Forget { .. }
             | AdminOpKind::LeaveAndCancel { .. }

@@ -10,9 +10,12 @@ use super::reservations::TOKENS;
 use crate::plan::tenants::{CREDITS, SINGLE_TENANT, SPREAD_TENANT, USD_MICROS};
 use crate::plan::{ExtraLimitsSpec, WorkloadSpec};
 
+/// Id of the budget that all partitions share.
+pub const SHARED_BUDGET: &str = "fleet";
+
 /// Returns the shared limits that the workload specifies.
 pub fn shared_limits(workload: &WorkloadSpec) -> Vec<LimitSpec> {
-    let budget = |(cap, window_s)| shared_limit("fleet", "requests", LimitKind::Budget { cap, window_s });
+    let budget = |(cap, window_s)| shared_limit(SHARED_BUDGET, "requests", LimitKind::Budget { cap, window_s });
     let rate = |(amount, burst)| shared_limit("tide", "requests", LimitKind::Rate { amount, period_s: 1, burst });
     let rolling = |(cap, window_s)| shared_limit("pond", "requests", LimitKind::Rolling { cap, window_s });
     let concurrency = |cap| shared_limit("hall", TOKENS, LimitKind::Concurrency { cap });

@@ -1,6 +1,7 @@
 //! Executes membership operations: admits spare nodes, drains, replaces and removes nodes, and
 //! moves replicas between nodes.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rand_chacha::ChaCha12Rng;
@@ -34,6 +35,7 @@ impl Workload {
     pub(super) async fn change_members(&self, op: &AdminOpKind, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         match op {
             AdminOpKind::Join => self.join(rng).await,
+            AdminOpKind::Grow => self.grow(rng).await,
             AdminOpKind::Leave { node } => self.leave(*node, MemberOperation::Leave, rng).await,
             AdminOpKind::Forget { node } => self.forget(NodeId(*node), rng).await,
             AdminOpKind::Replace { node, with } => self.replace(NodeId(*node), NodeId(*with), rng).await,
@@ -46,18 +48,28 @@ impl Workload {
 
     /// Admits the next spare node with a new join token, and starts it.
     async fn join(&self, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
-        let nodes: Vec<RingNode> = self.fleet.spec().members().collect();
         let member_list = self.admin_call(rng, |service| async move { service.execute(ListMembers {}).await }).await?;
-        let Some(RingNode { node, region, zone }) = nodes.get(member_list.members.len()) else { return Ok(()) };
+        let Some(spare) = self.fleet.spec().members().nth(member_list.members.len()) else { return Ok(()) };
+        let token = self.create_join_token(vec![spare.region.clone()], rng).await?;
+        self.admit(&spare, token, rng).await
+    }
+
+    async fn create_join_token(&self, regions: Vec<String>, rng: &mut ChaCha12Rng) -> Result<String, Problem> {
         let created = self.admin_call(rng, move |service| {
-            let body = KeySpec::join_token(vec![region.clone()], JOIN_TOKEN_TTL_S);
+            let body = KeySpec::join_token(regions.clone(), JOIN_TOKEN_TTL_S);
             async move { service.execute(CreateKey { body }).await }
         });
+        Ok(created.await?.key.unwrap_or_default())
+    }
+
+    /// Admits the node of a spare machine, and starts it.
+    async fn admit(&self, spare: &RingNode, token: String, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
+        let RingNode { node, region, zone } = spare;
         let request = JoinRequest {
-            token: created.await?.key.unwrap_or_default(),
+            token,
             region: region.clone(),
             zone: zone.clone(),
-            key_fingerprint: format!("{:064x}", member_list.members.len()),
+            key_fingerprint: format!("{:064x}", node.0 - 1),
             peer: "spare".to_owned(),
             release: self.fleet.release(*node),
         };
@@ -73,10 +85,34 @@ impl Workload {
         sometimes!(true, "a node was admitted");
         // A concurrent join may have taken the intended id. Start the node only if the assigned id
         // belongs to a machine in the requested region and zone.
-        if nodes.get(id.0 as usize - 1).is_some_and(|node| node.region == *region && node.zone == *zone) {
+        let machine = self.fleet.spec().members().nth(id.0 as usize - 1);
+        if machine.is_some_and(|machine| machine.region == *region && machine.zone == *zone) {
             self.fleet.admit(id, cluster_id);
         }
         Ok(())
+    }
+
+    /// Admits all spare nodes with one join token, and waits until the cluster has no topology changes left to make.
+    async fn grow(&self, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
+        let spec = self.fleet.spec();
+        let regions: BTreeSet<String> = spec.regions.iter().cloned().collect();
+        let token = self.create_join_token(regions.into_iter().collect(), rng).await?;
+        for spare in spec.members().skip(spec.initial_members().len()) {
+            self.admit(&spare, token.clone(), rng).await?;
+        }
+
+        while !self.is_fully_grown() {
+            self.fleet.clock().sleep(Duration::from_secs(1)).await;
+        }
+        self.fleet.trace_event(None, "grown", &[]);
+        Ok(())
+    }
+
+    /// Returns `true` if all machines are members, and the cluster is stable.
+    pub(super) fn is_fully_grown(&self) -> bool {
+        self.fleet.newest_topology().is_some_and(|topology| {
+            topology.active_members().count() == self.fleet.spec().regions.len() && self.is_stable(&topology)
+        })
     }
 
     /// Drains a node and undrains it after `for_ms`.

@@ -36,9 +36,11 @@ fn spares_running_nodes(scheduled: &ScheduledFault, now_ms: u64) -> bool {
         _ if now_ms < scheduled.at_ms => true,
         Fault::Kill { .. } | Fault::Power { .. } | Fault::ZoneLost { .. } | Fault::RegionLost { .. } => true,
         Fault::SlowDisk { delay_ms, .. } => delay_ms < HEALTHY_SYNC_MS || now_ms >= scheduled.end_ms(),
-        Fault::Cut { .. } | Fault::BrokenLink { .. } | Fault::Flap { .. } | Fault::Loss { .. } => {
-            now_ms >= scheduled.end_ms()
-        }
+        Fault::Cut { .. }
+        | Fault::BrokenLink { .. }
+        | Fault::Firewall { .. }
+        | Fault::Flap { .. }
+        | Fault::Loss { .. } => now_ms >= scheduled.end_ms(),
         _ => false,
     }
 }
@@ -94,6 +96,11 @@ impl Workload {
         sometimes!(
             healthy.len() * 2 <= topology.active_members().count(),
             "a minority of the members had a control quorum"
+        );
+        let desired = topology.placement(GroupId::CONTROL).map_or(&[][..], |placement| &placement.desired);
+        sometimes!(
+            healthy.iter().filter(|(node, _)| desired.contains(node)).count() * 2 <= desired.len(),
+            "a quorum of voters was a minority of the desired nodes"
         );
 
         let mut failures = Vec::new();
