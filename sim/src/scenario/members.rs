@@ -48,6 +48,22 @@ fn with_joins(seed: u64, spares: usize) -> PlanBuilder {
     (0..spares as u64).fold(builder, |builder, round| builder.admin_op(7_000 + round * 500, AdminOpKind::Join))
 }
 
+/// Builds a plan in which nodes 2 and 3 join a single node. They become desired nodes of every group, but
+/// cannot become voters, because they accept no connections. They are then stopped, and node 1 restarts.
+fn failed_joins(seed: u64) -> Plan {
+    PlanBuilder::new(seed, &[0; 3], 1)
+        .fleet(|fleet| fleet.spares = 2)
+        .seconds(50)
+        .fault(6_000, 8_000, Fault::Firewall { node: 2 })
+        .fault(6_000, 8_000, Fault::Firewall { node: 3 })
+        .admin_op(7_000, AdminOpKind::Join)
+        .admin_op(7_500, AdminOpKind::Join)
+        .fault(13_000, 27_000, Fault::Power { nodes: vec![2, 3] })
+        .fault(15_000, 500, Fault::Kill { node: 1 })
+        .admin_op(22_000, AdminOpKind::ReadAvailable { for_ms: 5_000 })
+        .build()
+}
+
 /// Builds a plan in which two nodes replace nodes 2 and 3. Node 1 then loses its disk, and none of its seeds
 /// exists any more.
 fn outlives_its_seeds(seed: u64) -> Plan {
@@ -308,6 +324,14 @@ pub const SCENARIOS: &[Scenario] = &[
             let builder = PlanBuilder::three_nodes(seed).fleet(|fleet| fleet.spares = 2);
             builder.admin_op(7_000, AdminOpKind::Join).admin_op(7_500, AdminOpKind::Join).build()
         },
+    },
+    Scenario {
+        name: "joins-never-finish",
+        description: "Two nodes join a single node but accept no connections and stop, and the only voter restarts.",
+        expected: Expected::Pass,
+        expected_events: &["a node was admitted", "a quorum of voters was a minority of the desired nodes"],
+        bounds: MOVE_BOUNDS,
+        build: failed_joins,
     },
     Scenario {
         name: "a-node-leaves",
