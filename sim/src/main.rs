@@ -241,14 +241,17 @@ impl RunArguments {
 }
 
 fn main() -> anyhow::Result<ExitCode> {
+    let arguments = Arguments::parse();
+    // A build of the whole workspace cannot enable the probes, because the node would get them too.
     anyhow::ensure!(
         nethical_protocol::probe::ENABLED,
-        "this simulator was built without probes; rebuild it with `--features probes`"
+        "this optimised simulator lacks the probes that it needs; build it again with `cargo build --release \
+         --package nethical-sim --features probes`"
     );
     // Disable transparent huge pages. The kernel would zero each huge page in full, which takes a
     // third of the time of a short run.
     nethical_platform::disable_huge_pages();
-    match Arguments::parse().command {
+    match arguments.command {
         Command::Run(arguments) => {
             let plan = arguments.plan()?;
             let replay = match &arguments.scenario {
