@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use nethical_tests::cluster::Cluster;
 
-const ADMIN_TOKEN: &str = "0123456789abcdef0123456789abcdef";
+pub const ADMIN_TOKEN: &str = "0123456789abcdef0123456789abcdef";
 /// The tenant that all requests refer to.
 const TENANT: &str = "bank";
 const POLICY: &str = "@id(\"p\") permit(principal, action, resource);\n\
@@ -24,16 +24,36 @@ const LEGEND: &str = "\
 # + authorized   U unauthenticated   F forbidden   N reported as not found
 ";
 
-struct Api {
+/// Calls the routes of one node with well-formed requests.
+pub struct Api {
     address: String,
     /// Id of an escalated decision that belongs to the tenant [`TENANT`].
     decision: String,
 }
 
 impl Api {
+    /// Creates the tenants, the policy and the decision that the requests refer to, through node 1.
+    pub fn set_up(cluster: &Cluster) -> Self {
+        let mut api = Self { address: cluster.http(1).replace("http://", ""), decision: String::new() };
+        for tenant in [TENANT, "shop"] {
+            api.administer("PUT", &format!("/v1/tenants/{tenant}"), &json!({ "home": "us-east-1" }));
+        }
+        api.administer("PUT", "/v1/policy", &json!(POLICY));
+        let wire = json!({ "tenant": TENANT, "agent_id": "clerk", "kind": "tool_call", "name": "wire" });
+        let decision = api.administer("POST", "/v1/decisions", &wire);
+        api.decision = decision["decision_id"].as_str().expect("an id").to_owned();
+        api
+    }
+
     /// Sends a request and returns the HTTP status and the body. The body is empty for an event
     /// stream.
     fn send(&self, key: &str, method: &str, target: &str, body: &Value) -> (u16, String) {
+        let (status, _, body) = self.exchange(key, method, target, body);
+        (status, body)
+    }
+
+    /// Like [`Api::send`], but returns the status, the headers and the body.
+    pub fn exchange(&self, key: &str, method: &str, target: &str, body: &Value) -> (u16, String, String) {
         let body = body.as_str().map_or_else(|| body.to_string(), str::to_owned);
         let credential = if key.is_empty() { String::new() } else { format!("authorization: Bearer {key}\r\n") };
         let mut stream = std::net::TcpStream::connect(&self.address).expect("the node listens");
@@ -47,16 +67,16 @@ impl Api {
         while let Ok(count @ 1..) = stream.read(&mut chunk) {
             bytes.extend_from_slice(&chunk[..count]);
             if String::from_utf8_lossy(&bytes).contains("content-type: text/event-stream") {
-                return (200, String::new());
+                return (200, String::new(), String::new());
             }
         }
         let text = String::from_utf8_lossy(&bytes);
         let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{method} {target}: {text:?}"));
         assert!(!body.contains("has no handler"), "{method} {target}: {body}");
-        (head[9..12].parse().expect("a status"), body.to_owned())
+        (head[9..12].parse().expect("a status"), head.to_owned(), body.to_owned())
     }
 
-    fn administer(&self, method: &str, target: &str, body: &Value) -> Value {
+    pub fn administer(&self, method: &str, target: &str, body: &Value) -> Value {
         let (status, body) = self.send(ADMIN_TOKEN, method, target, body);
         assert!((200..300).contains(&status), "{method} {target}: {body}");
         serde_json::from_str(&body).expect("JSON")
@@ -75,7 +95,7 @@ impl Api {
 
     /// Substitutes values for the parameters of a path. Destructive operations get targets that do
     /// not exist.
-    fn target(&self, method: &str, path: &str, operation: &Value) -> String {
+    pub fn target(&self, method: &str, path: &str, operation: &Value) -> String {
         let mut target = path.to_owned();
         if path.starts_with("/v1/keys/") {
             target =
@@ -132,7 +152,7 @@ impl Api {
 }
 
 /// Returns a well-formed body for an operation.
-fn body_of(method: &str, path: &str) -> Value {
+pub fn body_of(method: &str, path: &str) -> Value {
     let action = json!({ "tenant": TENANT, "agent_id": "bot", "kind": "tool_call", "name": "search" });
     let evaluation = json!({
         "subject": { "type": "agent", "id": "bot", "properties": { "tenant": TENANT } },
@@ -190,13 +210,7 @@ fn body_of(method: &str, path: &str) -> Value {
 fn every_operation_authorizes_every_role_and_tenant_as_listed_in_the_table() {
     let setting = format!("--set=listener.admin_token={ADMIN_TOKEN}");
     let cluster = Cluster::start_nodes(1, &[&setting]).expect("a cluster");
-    let mut api = Api { address: cluster.http(1).replace("http://", ""), decision: String::new() };
-    for tenant in [TENANT, "shop"] {
-        api.administer("PUT", &format!("/v1/tenants/{tenant}"), &json!({ "home": "us-east-1" }));
-    }
-    api.administer("PUT", "/v1/policy", &json!(POLICY));
-    let wire = json!({ "tenant": TENANT, "agent_id": "clerk", "kind": "tool_call", "name": "wire" });
-    api.decision = api.administer("POST", "/v1/decisions", &wire)["decision_id"].as_str().expect("an id").to_owned();
+    let api = Api::set_up(&cluster);
     let key = |role: &str, tenant: &str| api.create_key(role, tenant)["key"].as_str().expect("a key").to_owned();
     let callers = [
         vec![String::new()],

@@ -39,6 +39,7 @@ mod local_facts;
 mod login;
 mod members;
 mod no_effect;
+mod no_quorum;
 mod notifications;
 mod operate;
 mod operations;
