@@ -445,6 +445,7 @@ pub const SOMETIMES: &[&str] = &[
     "an offloaded audit segment was fetched to remove expired bodies",
     "an offloaded audit segment was read",
     "an open circuit breaker refused an action",
+    "an operation used the last known control state",
     "an outage was survived",
     "an unreachable node was replaced",
     "an upgrade was finalized",

@@ -371,6 +371,11 @@ pub enum AdminOpKind {
         /// Time until the removal is cancelled, in milliseconds.
         for_ms: u64,
     },
+    /// Stop a node as SIGTERM does, and start it again one second later.
+    Restart {
+        /// Id of the node.
+        node: u64,
+    },
     /// Drain a node for some time.
     Drain {
         /// Id of the node.
@@ -593,6 +598,7 @@ impl WorkloadSpec {
                 | AdminOpKind::Flood
                 | AdminOpKind::Join
                 | AdminOpKind::Grow
+                | AdminOpKind::Restart { .. }
                 | AdminOpKind::Measure
                 | AdminOpKind::FinalizeUpgrade
                 | AdminOpKind::RotateMasterKey

@@ -326,6 +326,20 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
+        name: "rolling-restart-without-a-drain",
+        description: "Each node in turn receives SIGTERM, and transfers its leadership before it stops.",
+        expected: Expected::Pass,
+        expected_events: &["a leader was asked to stop"],
+        bounds: DEFAULT_BOUNDS,
+        build: |seed| {
+            let mut builder = PlanBuilder::three_nodes(seed);
+            for node in 1..=3 {
+                builder = builder.admin_op(1_000 + node * 7_000, AdminOpKind::Restart { node });
+            }
+            builder.build()
+        },
+    },
+    Scenario {
         name: "joins-never-finish",
         description: "Two nodes join a single node but accept no connections and stop, and the only voter restarts.",
         expected: Expected::Pass,

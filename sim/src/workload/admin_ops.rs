@@ -82,6 +82,7 @@ impl Workload {
             AdminOpKind::RotateKeys { overlap_s, node } => return self.rotate_keys(overlap_s, node, &mut rng).await,
             op @ (AdminOpKind::Join
             | AdminOpKind::Grow
+            | AdminOpKind::Restart { .. }
             | AdminOpKind::Leave { .. }
             | AdminOpKind::Forget { .. }
             | AdminOpKind::LeaveAndCancel { .. }

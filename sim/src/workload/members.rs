@@ -17,6 +17,7 @@ use nethical_protocol::sometimes;
 use nethical_protocol::topology::MemberState;
 
 use super::Workload;
+use crate::environment::CrashKind;
 use crate::environment::administrator::Execute;
 use crate::plan::AdminOpKind;
 
@@ -29,6 +30,10 @@ const LATE_ADMIN_OP_MAX: Duration = Duration::from_secs(10);
 /// Time within which a running node must learn that it was removed. Faults may isolate it for part
 /// of this time.
 const REMOVAL_NOTICE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The default of `node.drain_on_stop_s`.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Fault id that keeps a machine powered off while its node restarts.
+const RESTART_FAULT_ID: u32 = u32::MAX - 4;
 
 impl Workload {
     /// Executes a membership operation. Does nothing for other kinds of operations.
@@ -36,6 +41,7 @@ impl Workload {
         match op {
             AdminOpKind::Join => self.join(rng).await,
             AdminOpKind::Grow => self.grow(rng).await,
+            AdminOpKind::Restart { node } => self.restart(NodeId(*node)).await,
             AdminOpKind::Leave { node } => self.leave(*node, MemberOperation::Leave, rng).await,
             AdminOpKind::Forget { node } => self.forget(NodeId(*node), rng).await,
             AdminOpKind::Replace { node, with } => self.replace(NodeId(*node), NodeId(*with), rng).await,
@@ -113,6 +119,28 @@ impl Workload {
         self.fleet.newest_topology().is_some_and(|topology| {
             topology.active_members().count() == self.fleet.spec().regions.len() && self.is_stable(&topology)
         })
+    }
+
+    /// Restarts a node of a healthy cluster, and checks that it leads no group when it stops.
+    async fn restart(&self, node: NodeId) -> Result<(), Problem> {
+        let running = self.fleet.node(node).ok_or_else(|| Problem::new(Code::NotReady, "the node is down"))?;
+        let led_groups = || -> Vec<GroupId> {
+            let replicas = running.handles.replicas.replicas().into_iter();
+            replicas.filter(|group| group.leadership().borrow().is_leader).map(|group| group.id()).collect()
+        };
+        sometimes!(!led_groups().is_empty(), "a leader was asked to stop");
+        let membership = running.handles.membership.clone();
+        let _ = running.scope.spawn(async move { membership.drain(DRAIN_TIMEOUT).await }).await;
+
+        let still_led = led_groups();
+        if !still_led.is_empty() {
+            let message = format!("node {node} stopped while it led partitions {still_led:?}");
+            self.fleet.invariants().record_violation("drained", message);
+        }
+        self.fleet.power_off(node, RESTART_FAULT_ID, CrashKind::Process);
+        self.fleet.clock().sleep(Duration::from_secs(1)).await;
+        self.fleet.power_on(node, RESTART_FAULT_ID);
+        Ok(())
     }
 
     /// Drains a node and undrains it after `for_ms`.
