@@ -341,8 +341,11 @@ impl Decider {
         let local_node = self.router.options.node;
         let topology = self.router.topology.latest();
         let runs_on = |node: &NodeId| topology.placement(group).is_some_and(|placement| placement.runs_on(*node));
-        let is_usable = |node: &NodeId| runs_on(node) || probe::planted("stale-leader-hint-used");
-        let hinted = || self.leader_hints.lock().get(&group).copied().filter(is_usable);
+        let hinted = || {
+            let hint = self.leader_hints.lock().get(&group).copied()?;
+            sometimes!(!runs_on(&hint), "a leader hint named a node without a replica");
+            Some(hint).filter(runs_on)
+        };
         let any_holder = || self.router.topology.holders(group).into_iter().find(|node| *node != local_node);
         // A replica on a stalled disk does not learn the results of elections.
         let trusts_local_replica =
@@ -633,7 +636,7 @@ fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingRes
     let actions = into_shared(request.actions);
     observe_forwarded("forward.taken", group, from, &actions);
     let span = spans::forwarded(request.trace);
-    let is_admitted = router.replicas.residency().admits(group, from) || probe::planted("forward-outside-residency");
+    let is_admitted = router.replicas.residency().admits(group, from);
     let attempt = match replica.as_ref().and_then(|replica| replica.leader_state()) {
         // The error is retryable, because the sender may have a newer topology than this node.
         Some(_) if !is_admitted => {

@@ -26,7 +26,6 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::ids::{GroupId, NodeId, Slot};
-use crate::probe;
 use crate::ring::RingNode;
 use crate::version::{ClusterVersion, Release};
 use home::{Handoff, HandoffDecision, Home, HomeSpec, check_topology_name};
@@ -843,10 +842,7 @@ impl Topology {
 
     /// Removes nodes whose disks are destroyed from the nodes that have yet to delete a replica.
     fn prune_lost(&mut self) {
-        let is_lost = |member: &&Member| {
-            member.state == MemberState::Lost
-                || (member.presumed_dead && probe::planted("unreachable-node-assumed-empty"))
-        };
+        let is_lost = |member: &&Member| member.state == MemberState::Lost;
         let lost: Vec<NodeId> = self.members.iter().filter(is_lost).map(|member| member.node).collect();
         for placement in &mut self.groups {
             placement.former.retain(|node| !lost.contains(node));

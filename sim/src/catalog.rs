@@ -2,260 +2,286 @@
 //! simulator observes or influences a node. The names identify injected bugs, observations, tunable
 //! constants (knobs) and coverage goals.
 
-/// The injected bugs used for mutation testing, each with its name and a description. They imitate
-/// typical programming mistakes. The simulator enables a bug by name at run time, and its checks
-/// must detect every bug.
-pub const PLANTED: &[(&str, &str)] = &[
-    ("rule-ignores-cluster-version", "An upgraded node applies its new rule before the upgrade is finalized."),
-    ("keys-sent-to-any-node", "A home's backup key is sent to a node outside of the home's residency."),
-    ("key-record-not-backed-up", "A new key encrypts the backup, but is not stored there for the recovery key."),
-    ("no-dedupe", "A duplicate request is not detected and is executed again."),
-    ("wal-not-synced-at-startup", "WAL recovery reads data from the page cache that a failed sync never made durable."),
-    ("core-restarted-on-unsynced-log", "A stopped Raft core is restarted before its log entries are durable."),
-    (
-        "core-restarted-on-unsynced-snapshot",
-        "A stopped Raft core is restarted with a snapshot whose directory entry was never synced.",
-    ),
-    ("segment-write-error-not-fatal", "A disk error stops the writer of audit segments, but the node keeps running."),
-    (
-        "installed-snapshot-counted-as-lost",
-        "A restarted replica is treated as lost if only its snapshot covers the entries that it acknowledged.",
-    ),
-    ("missing-log-ignored", "A replica whose log is missing starts with an empty log under its old id."),
-    (
-        "starting-peer-reports-no-group",
-        "A node whose replica is still starting reports that the Raft group was never bootstrapped.",
-    ),
-    (
-        "operations-served-before-joining",
-        "A node serves API operations before it has the list of its cluster's partitions.",
-    ),
-    ("over-grant-by-one", "Every limit allows one unit more than its cap or burst."),
-    ("holds-not-in-snapshot", "Snapshots omit holds on tenants and on the whole cluster."),
-    ("hold-expires-early", "A hold on a tenant or the cluster expires 1.5 seconds too early."),
-    (
-        "pre-election-control-contact-used",
-        "A new leader relies on contact that its node had with the control group before the election.",
-    ),
-    (
-        "revocation-extension-ignored",
-        "A hold is acknowledged after the default revocation bound, although it is extended.",
-    ),
-    ("elections-do-not-back-off", "The election timeout stays the same after failed elections."),
-    ("control-votes-spread-over-two-regions", "The control group's voters are spread evenly over two regions."),
-    ("lease-granted-twice", "A parent partition does not record the leases that it granted to other partitions."),
-    ("lease-returned-and-kept", "A partition spends a lease after returning it to the parent partition."),
-    ("acknowledge-before-sync", "The WAL writer reports a batch as durable before it syncs the batch."),
-    ("vote-not-synced", "A Raft vote is treated as durable as soon as it is queued for writing."),
-    (
-        "older-term-accepted",
-        "A Raft entry is executed although it was proposed in another term than the one it was logged in.",
-    ),
-    ("double-apply", "The first entry after a restored snapshot is applied to the ledger twice."),
-    ("quarantine-lost-at-failover", "A new leader's first entry releases all agents and lifts all holds."),
-    (
-        "audit-leaf-skipped",
-        "Some decisions are acknowledged, but the next decision reuses their index in the audit log.",
-    ),
-    ("snapshot-without-checksum", "A snapshot is loaded or installed without verifying its digest and checksum."),
-    ("forward-loop", "A node that is not the leader forwards an already forwarded request again."),
-    (
-        "forward-outside-residency",
-        "A node outside a home's permitted regions forwards that home's actions, and the leader accepts them.",
-    ),
-    ("query-outside-residency", "A node outside a home's permitted regions can query the home's audit records."),
-    ("torn-tail-accepted", "WAL recovery accepts a batch with wrong checksums if its record headers look valid."),
-    (
-        "apply-depends-on-waiting-callers",
-        "The replica that has waiting callers applies an entry with a later timestamp than the other replicas.",
-    ),
-    ("stale-evaluation-accepted", "An evaluation that used an outdated policy or agent state is accepted."),
-    (
-        "clock-majority-of-all-members",
-        "A new leader needs the clocks of a majority of all members, including non-voters.",
-    ),
-    ("leaderless-partition-fails-readiness", "A node is not ready while any of its partitions has no leader."),
-    ("log-time-from-wall-clock", "Entries are timestamped with the leader's uncorrected wall clock."),
-    (
-        "expiry-from-unchecked-clock",
-        "A hold's expiry time is computed from the leader's clock, even if that clock is wrong.",
-    ),
-    (
-        "expiry-without-clock-quorum",
-        "A clock that no other clock agrees with is trusted, and is used to compute expiry times.",
-    ),
-    ("clock-compared-at-probe-time", "A wall clock jump is not detected until the next round of clock probes."),
-    (
-        "log-time-stays-behind",
-        "Log time stays behind for the rest of a term after the leader's slow clock is corrected.",
-    ),
-    (
-        "control-leaf-has-stale-revision",
-        "The audit records of all configuration changes in one Raft entry start at the same revision.",
-    ),
-    (
-        "snapshot-position-not-restored",
-        "A state machine that loads a snapshot keeps its old log position until the next entry.",
-    ),
-    (
-        "duplicate-needs-local-record",
-        "A duplicate request fails if the leader has not yet copied the original's audit record.",
-    ),
-    (
-        "repaired-segment-not-backed-up",
-        "A segment that was corrupt during a full backup is not uploaded after its repair.",
-    ),
-    (
-        "first-leaf-in-current-era",
-        "A replica that is added after a restore puts the current era into its log's first leaf.",
-    ),
-    (
-        "rollback-checked-per-group",
-        "A partition passes the check for rolled-back disks without waiting for the other groups.",
-    ),
-    (
-        "dedup-eviction-re-executes",
-        "A request is executed instead of refused, although its id may have been evicted from the deduplication table.",
-    ),
-    (
-        "vote-lost-on-recycling",
-        "A new WAL segment does not repeat the Raft votes, so recycling older segments loses them.",
-    ),
-    ("replay-charges-twice", "A duplicate request receives its recorded response but is charged again."),
-    ("requests-not-in-snapshot", "Ledger snapshots omit the ids of executed requests."),
-    ("approval-used-twice", "An approval that was already used authorizes a second escalated action."),
-    ("repair-data-not-verified", "A corrupt audit segment is repaired with unverified data from another replica."),
-    ("approval-digest-ignored", "An approval authorizes any action of its agent, not only the approved action."),
-    ("approval-ignores-user", "An approval for one user also authorizes the same action for another user."),
-    ("approved-target-ignores-user", "A target that was approved for one user also applies to the other users."),
-    ("revoked-target-kept", "The revocation of an approved target is acknowledged, but the target still applies."),
-    ("users-share-risk", "One user's violation raises the risk score of the agent's other users."),
-    ("sessions-share-taint", "All sessions of an agent share their taint-tracking state."),
-    ("approval-not-shared", "An action creates a second approval although one is pending for an identical action."),
-    ("retired-kek-kept", "Replicas keep retired key-encryption keys but report them as destroyed."),
-    (
-        "isolated-node-serves-checkpoints",
-        "A node without contact to the control group serves checkpoints whose signing key may be retired.",
-    ),
-    ("legal-hold-id-from-revision", "A repeated request for a legal hold returns the id of the newest legal hold."),
-    ("idle-log-time-stops", "An idle partition does not advance its log time, so expired record bodies stay on disk."),
-    ("busy-segment-backs-off", "Offloading a busy segment is retried only after the long backoff for a corrupt file."),
-    ("reader-times-out-early", "A query reports a partition as missing instead of waiting for a leadership transfer."),
-    ("read-without-barrier", "A reader assumes that the local replica has all committed audit records."),
-    (
-        "destroyed-kek-accepted",
-        "A node stores a delayed copy of a key-encryption key that it has reported as destroyed.",
-    ),
-    (
-        "erasure-trusts-stale-topology",
-        "A leader with an outdated topology completes an erasure without asking a new replica.",
-    ),
-    (
-        "erasure-completes-early",
-        "An erasure is reported as complete although a replica may still store the key-encryption key.",
-    ),
-    (
-        "forked-tree-sent-to-witness",
-        "The control group's leader sends witnesses a Merkle tree that no other party sees.",
-    ),
-    (
-        "longer-retention-restores-bodies",
-        "Expired record bodies become readable again when the tenant's retention is extended.",
-    ),
-    ("signing-seed-kept", "Nodes keep retired signing seeds but report them as destroyed."),
-    (
-        "source-deleted-before-copy-synced",
-        "When a segment is moved, the original is deleted before the copy is synced and verified.",
-    ),
-    (
-        "erased-words-kept",
-        "Text indexes keep the words of erased data subjects, but nodes report the words as removed.",
-    ),
-    ("tier-ages-ignored", "Segments move to the object store on the nodes' schedule, ignoring tenant settings."),
-    (
-        "moved-replica-deleted-early",
-        "A node deletes a reassigned replica before the new nodes have copied the partition.",
-    ),
-    ("incarnation-reused", "A replica that lost its data or rejoins a partition reuses its old incarnation number."),
-    ("promotion-without-audit-log", "A new replica becomes a voter while it is still fetching the audit log."),
-    ("promotion-without-raft-log", "A new replica becomes a voter immediately, even if its Raft log is far behind."),
-    (
-        "promotion-before-audit-sync",
-        "A new replica becomes a voter before it has synced the audit log that it fetched.",
-    ),
-    (
-        "pending-purge-ignored",
-        "A leader promotes a learner that needs entries whose purge is requested but not yet done.",
-    ),
-    ("promotion-without-read-index", "A leader promotes a learner without confirming that it is still the leader."),
-    (
-        "promotion-timeout-too-short",
-        "A leader waits only 500 ms for a quorum to confirm it before it promotes a learner.",
-    ),
-    ("checkpoint-after-deletion", "The segment writer writes a checkpoint into the directory of a deleted replica."),
-    ("repair-after-deletion", "The scrubber treats the segments of a deleted replica as lost and fetches them again."),
-    ("backlog-not-expired", "An action that waits behind its agent's job is not rejected before its deadline."),
-    ("stale-leader-hint-used", "A node forwards actions to a former leader that no longer hosts the partition."),
-    ("replacement-not-idempotent", "A repeated request to replace a node is validated like a new request."),
-    (
-        "brief-congestion-recorded",
-        "A node that has just started records a longer round-trip time from its first probes.",
-    ),
-    ("purge-during-transfer", "A leader purges Raft log entries that a new replica still needs."),
-    (
-        "erasure-skips-former-replicas",
-        "An erasure ignores nodes that may still store data of a partition that has moved.",
-    ),
-    (
-        "unreachable-node-assumed-empty",
-        "An unreachable node is assumed to store no data once its replicas are replaced.",
-    ),
-    ("residency-ignored", "Replicas are placed without regard to the regions in which their home may store data."),
-    ("zones-ignored", "Replicas are placed without regard to availability zones."),
-    (
-        "safety-check-ignores-other-drains",
-        "The safety check for draining or removing a node ignores other nodes that are drained or leaving.",
-    ),
-    ("stale-topology-wins", "A node adopts every topology that it receives, even an outdated one."),
-    ("blocked-bootstrap-is-kept", "A new partition that cannot be bootstrapped is never abandoned."),
-    ("lost-child-is-awaited", "A nearly exhausted limit waits for the lease of a partition that has lost its quorum."),
-    ("revocation-counts-partitions", "A credential revocation waits for all partitions instead of all nodes."),
-    ("partition-opens-without-control-state", "A new partition starts serving without the existing limits and holds."),
-    (
-        "source-decides-after-handoff",
-        "A partition keeps making decisions for hash slots that it has handed off to another partition.",
-    ),
-    ("probes-are-not-padded", "Only small probes test a link, so a link that drops large packets counts as working."),
-    ("blocked-inbound-not-detected", "A node to which no other node can connect keeps leading."),
-    (
-        "source-aborts-handoff-alone",
-        "A partition takes back the hash slots of a slow handoff without a decision of the control group.",
-    ),
-    (
-        "handoff-omits-request-ids",
-        "A partition takes over hash slots without the ids of the requests already executed for them.",
-    ),
-    ("handoff-omits-holds", "A partition takes over agents from another partition without the holds on those agents."),
-    ("failed-delivery-skipped", "A webhook's cursor moves past an event whose delivery has failed."),
-    (
-        "callers-admitted-before-catch-up",
-        "A node that was unavailable admits callers before it has received all changes from the control group.",
-    ),
-    (
-        "era-not-incremented",
-        "A restored partition continues its audit log without starting a new era (the period between two restores).",
-    ),
-    ("approvals-survive-restore", "Approvals that were open in the backup stay open after a restore."),
-    ("erased-kek-kept-in-backup", "An erasure completes while the backup still contains the key-encryption key."),
-    ("repair-truncates-log", "A repaired replica keeps its id, but only the first half of its log."),
-    ("directory-not-synced-at-startup", "At startup, a node uses a snapshot whose directory entry was never synced."),
-    ("disk-rollback-not-detected", "A leader does not detect that its data directory is older than the backup."),
-    (
-        "offloaded-segment-lookup-skipped",
-        "A leader that lacks the backup's manifest does not look for the files of segments offloaded to the backup.",
-    ),
-    ("home-store-ignored", "A partition is backed up to the main object store although its home has its own."),
+use anyhow::Context;
+
+/// A deliberate defect in the production code, which proves that checks can fail (mutation testing).
+/// The simulator enables it by name at run time.
+#[derive(Debug)]
+pub struct InjectedBug {
+    /// The name that the production code passes to `probe::planted`.
+    pub name: &'static str,
+    /// A one-sentence description.
+    pub description: &'static str,
+    /// The checks that must all fail in one run with this bug. No other bug may list them.
+    pub checks: &'static [&'static str],
+    /// The scenario that triggers the bug, or `None` if random plans trigger it.
+    pub scenario: Option<&'static str>,
+}
+
+/// The injected bugs, at most one per check. A fixed bug gets a scenario instead of an entry here;
+/// see "Add a regression test" in `sim/README.md`.
+pub const PLANTED: &[InjectedBug] = &[
+    // Consensus and membership
+    InjectedBug {
+        name: "vote-not-synced",
+        description: "A Raft vote is treated as durable as soon as it is queued for writing.",
+        checks: &["vote-durable"],
+        scenario: None,
+    },
+    InjectedBug {
+        name: "acknowledge-before-sync",
+        description: "The WAL writer reports a batch as durable before it syncs the batch.",
+        checks: &["log-durable"],
+        scenario: None,
+    },
+    InjectedBug {
+        name: "torn-tail-accepted",
+        description: "WAL recovery accepts a batch with wrong checksums if its record headers look valid.",
+        checks: &["log-matching"],
+        scenario: Some("torn-large-entries"),
+    },
+    InjectedBug {
+        name: "apply-depends-on-waiting-callers",
+        description: "The replica that has waiting callers applies an entry with a later timestamp than the other replicas.",
+        checks: &["state-machine"],
+        scenario: Some("no-faults"),
+    },
+    InjectedBug {
+        name: "older-term-accepted",
+        description: "A Raft entry is executed although it was proposed in another term than the one it was logged in.",
+        checks: &["fencing"],
+        scenario: Some("proposal-outlives-its-term"),
+    },
+    InjectedBug {
+        name: "log-time-from-wall-clock",
+        description: "Entries are timestamped with the leader's uncorrected wall clock.",
+        checks: &["log-time"],
+        scenario: Some("clock-an-hour-ahead"),
+    },
+    InjectedBug {
+        name: "source-aborts-handoff-alone",
+        description: "A partition takes back the hash slots of a slow handoff without a decision of the control group.",
+        checks: &["one-owner"],
+        scenario: Some("a-committed-handoff-is-stuck"),
+    },
+    InjectedBug {
+        name: "rule-ignores-cluster-version",
+        description: "An upgraded node applies its new rule before the upgrade is finalized.",
+        checks: &["checksum", "one-root", "acknowledged", "proofs", "cluster-log", "convergence", "restart"],
+        scenario: Some("one-node-is-upgraded"),
+    },
+    InjectedBug {
+        name: "requests-not-in-snapshot",
+        description: "Ledger snapshots omit the ids of executed requests.",
+        checks: &["replicas"],
+        scenario: Some("snapshot-after-a-long-outage"),
+    },
+    InjectedBug {
+        name: "incarnation-reused",
+        description: "A replica that lost its data or rejoins a partition reuses its old incarnation number.",
+        checks: &["incarnation"],
+        scenario: Some("disk-replaced"),
+    },
+    InjectedBug {
+        name: "promotion-without-audit-log",
+        description: "A new replica becomes a voter while it is still fetching the audit log.",
+        checks: &["new-voter"],
+        scenario: Some("manual-partition-move"),
+    },
+    InjectedBug {
+        name: "purge-during-transfer",
+        description: "A leader purges Raft log entries that a new replica still needs.",
+        checks: &["purge"],
+        scenario: Some("a-slow-learner"),
+    },
+    InjectedBug {
+        name: "stale-topology-wins",
+        description: "A node adopts every topology that it receives, even an outdated one.",
+        checks: &["topology"],
+        scenario: Some("link-cuts-while-voters-change"),
+    },
+    InjectedBug {
+        name: "safety-check-ignores-other-drains",
+        description: "The safety check for draining or removing a node ignores other nodes that are drained or leaving.",
+        checks: &["drained"],
+        scenario: Some("unsafe-drain-and-removal-refused"),
+    },
+    InjectedBug {
+        name: "replacement-not-idempotent",
+        description: "A repeated request to replace a node is validated like a new request.",
+        checks: &["members"],
+        scenario: Some("a-replacement-is-repeated"),
+    },
+    InjectedBug {
+        name: "zones-ignored",
+        description: "Replicas are placed without regard to availability zones.",
+        checks: &["placement"],
+        scenario: Some("zone-outage"),
+    },
+    InjectedBug {
+        name: "forward-loop",
+        description: "A node that is not the leader forwards an already forwarded request again.",
+        checks: &["one-hop"],
+        scenario: None,
+    },
+    InjectedBug {
+        name: "residency-ignored",
+        description: "Replicas are placed without regard to the regions in which their home may store data.",
+        checks: &["residency"],
+        scenario: Some("residency-is-enforced"),
+    },
+    // Decisions
+    InjectedBug {
+        name: "no-dedupe",
+        description: "A duplicate request is not detected and is executed again.",
+        checks: &["once"],
+        scenario: None,
+    },
+    InjectedBug {
+        name: "partition-opens-without-control-state",
+        description: "A new partition starts serving without the existing limits and holds.",
+        checks: &["admission"],
+        scenario: Some("a-partition-splits"),
+    },
+    InjectedBug {
+        name: "replay-charges-twice",
+        description: "A duplicate request receives its recorded response but is charged again.",
+        checks: &["quota"],
+        scenario: Some("responses-lost"),
+    },
+    InjectedBug {
+        name: "expiry-from-unchecked-clock",
+        description: "A hold's expiry time is computed from the leader's clock, even if that clock is wrong.",
+        checks: &["hold"],
+        scenario: Some("temporary-hold-on-a-slow-clock"),
+    },
+    InjectedBug {
+        name: "approved-target-ignores-user",
+        description: "A target that was approved for one user also applies to the other users.",
+        checks: &["approval"],
+        scenario: Some("smoke-many-users"),
+    },
+    InjectedBug {
+        name: "control-leaf-has-stale-revision",
+        description: "The audit records of all configuration changes in one Raft entry start at the same revision.",
+        checks: &["evaluation"],
+        scenario: Some("limit-changes-share-an-entry"),
+    },
+    InjectedBug {
+        name: "users-share-risk",
+        description: "One user's violation raises the risk score of the agent's other users.",
+        checks: &["risk"],
+        scenario: Some("smoke-many-users"),
+    },
+    InjectedBug {
+        name: "revocation-counts-partitions",
+        description: "A credential revocation waits for all partitions instead of all nodes.",
+        checks: &["callers"],
+        scenario: Some("quarantine-during-isolation"),
+    },
+    InjectedBug {
+        name: "failed-delivery-skipped",
+        description: "A webhook's cursor moves past an event whose delivery has failed.",
+        checks: &["notifications"],
+        scenario: Some("events-survive-leader-kill"),
+    },
+    // Audit trail
+    InjectedBug {
+        name: "tier-ages-ignored",
+        description: "Segments move to the object store on the nodes' schedule, ignoring tenant settings.",
+        checks: &["tiers"],
+        scenario: Some("tenant-bodies-stay-on-disk"),
+    },
+    InjectedBug {
+        name: "busy-segment-backs-off",
+        description: "Offloading a busy segment is retried only after the long backoff for a corrupt file.",
+        checks: &["archive"],
+        scenario: Some("busy-segments-are-offloaded"),
+    },
+    InjectedBug {
+        name: "read-without-barrier",
+        description: "A reader assumes that the local replica has all committed audit records.",
+        checks: &["search"],
+        scenario: Some("reads-through-an-isolated-node"),
+    },
+    InjectedBug {
+        name: "isolated-node-serves-checkpoints",
+        description: "A node without contact to the control group serves checkpoints whose signing key may be retired.",
+        checks: &["signing"],
+        scenario: Some("key-retired-during-isolation"),
+    },
+    InjectedBug {
+        name: "erasure-completes-early",
+        description: "An erasure is reported as complete although a replica may still store the key-encryption key.",
+        checks: &["erasure"],
+        scenario: Some("erasure-waits-for-down-replicas"),
+    },
+    InjectedBug {
+        name: "legal-hold-id-from-revision",
+        description: "A repeated request for a legal hold returns the id of the newest legal hold.",
+        checks: &["retention"],
+        scenario: Some("legal-hold-is-retried"),
+    },
+    // Availability
+    InjectedBug {
+        name: "probes-are-not-padded",
+        description: "Only small probes test a link, so a link that drops large packets counts as working.",
+        checks: &["availability"],
+        scenario: Some("permanent-black-hole"),
+    },
+    InjectedBug {
+        name: "elections-do-not-back-off",
+        description: "The election timeout stays the same after failed elections.",
+        checks: &["quorum"],
+        scenario: Some("election-on-slow-disks"),
+    },
+    InjectedBug {
+        name: "leaderless-partition-fails-readiness",
+        description: "A node is not ready while any of its partitions has no leader.",
+        checks: &["readiness"],
+        scenario: Some("one-partition-loses-its-quorum"),
+    },
+    InjectedBug {
+        name: "control-votes-spread-over-two-regions",
+        description: "The control group's voters are spread evenly over two regions.",
+        checks: &["growth"],
+        scenario: Some("second-region-grows"),
+    },
+    // Recovery
+    InjectedBug {
+        name: "directory-not-synced-at-startup",
+        description: "At startup, a node uses a snapshot whose directory entry was never synced.",
+        checks: &["liveness"],
+        scenario: Some("kill-before-a-rename-is-synced"),
+    },
+    InjectedBug {
+        name: "lost-child-is-awaited",
+        description: "A nearly exhausted limit waits for the lease of a partition that has lost its quorum.",
+        checks: &["survival"],
+        scenario: Some("region-outage-strands-a-lease"),
+    },
+    InjectedBug {
+        name: "disk-rollback-not-detected",
+        description: "A leader does not detect that its data directory is older than the backup.",
+        checks: &["restore"],
+        scenario: Some("all-disks-are-rolled-back"),
+    },
+    InjectedBug {
+        name: "first-leaf-in-current-era",
+        description: "A replica that is added after a restore puts the current era into its log's first leaf.",
+        checks: &["no-exit"],
+        scenario: Some("a-replica-moves-after-a-restore"),
+    },
 ];
+
+/// Finds the injected bug with this name.
+///
+/// # Errors
+/// Fails if there is no such bug.
+pub fn find_bug(name: &str) -> anyhow::Result<&'static InjectedBug> {
+    let bug = PLANTED.iter().find(|bug| bug.name == name);
+    bug.with_context(|| format!("unknown injected bug {name:?}; run `nethical-sim mutants --list` to see all bugs"))
+}
 
 /// Observations that production code reports to the simulator. Each has a name and a description.
 /// The part of the description before the semicolon lists the reported values in order, and the
@@ -327,7 +353,7 @@ pub const KNOBS: &[(&str, &str)] = &[
 
 /// Coverage goals, which are situations that the simulation should reach. Production code counts
 /// them with `sometimes!`. In a campaign (a series of runs with different seeds), every goal must
-/// be reached by at least one run.
+/// be reached by at least one run. Events that only scenarios require are not listed.
 pub const SOMETIMES: &[&str] = &[
     "WAL corruption was found at startup",
     "a WAL segment was recycled",
@@ -354,6 +380,7 @@ pub const SOMETIMES: &[&str] = &[
     "a hold expired",
     "a hold on a tenant or the cluster was enforced",
     "a hold on an agent was enforced",
+    "a hold was loaded from a snapshot",
     "a home was created",
     "a key-encryption key was destroyed",
     "a key-encryption key was removed from the backup",
@@ -478,18 +505,38 @@ pub const SOMETIMES: &[&str] = &[
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use std::collections::{BTreeMap, BTreeSet};
 
     use super::*;
 
     #[test]
     fn injected_bugs_have_unique_kebab_case_names_and_a_description() {
         let mut names = BTreeSet::new();
-        for (name, sentence) in PLANTED {
+        for InjectedBug { name, description, .. } in PLANTED {
             assert!(names.insert(name), "{name} is there twice");
             let is_word = |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_lowercase());
             assert!(name.split('-').all(is_word), "{name}");
-            assert!(sentence.ends_with('.'), "{name}: {sentence}");
+            assert!(description.ends_with('.'), "{name}: {description}");
+        }
+    }
+
+    #[test]
+    fn each_injected_bug_proves_a_check_that_no_other_bug_proves() {
+        let mut proven_by = BTreeMap::new();
+        for bug in PLANTED {
+            assert!(!bug.checks.is_empty(), "{} proves no check", bug.name);
+            for check in bug.checks {
+                if let Some(other) = proven_by.insert(check, bug.name) {
+                    panic!("{other} and {} both prove that {check} can fail; keep only one", bug.name);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_scenarios_of_injected_bugs_exist() {
+        for name in PLANTED.iter().filter_map(|bug| bug.scenario) {
+            assert!(crate::scenario::find(name).is_some(), "{name}");
         }
     }
 

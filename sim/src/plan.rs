@@ -518,8 +518,7 @@ impl Plan {
             scheduled.validate(self).with_context(|| format!("fault {}", scheduled.id))?;
         }
         if let Some(bug) = &self.planted {
-            let is_known = crate::catalog::PLANTED.iter().any(|(name, _)| name == bug);
-            ensure!(is_known, "unknown injected bug {bug:?}; run `nethical-sim mutants --list` to see all bugs");
+            crate::catalog::find_bug(bug)?;
         }
         Ok(())
     }

@@ -34,7 +34,6 @@ mod permanent;
 mod power;
 mod quorum;
 mod quota;
-pub mod regressions;
 mod retention;
 mod scale;
 mod smoke;

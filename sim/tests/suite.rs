@@ -9,6 +9,7 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
+use nethical_sim::catalog::PLANTED;
 use nethical_sim::run::Report;
 
 fn workspace() -> &'static Path {
@@ -72,19 +73,19 @@ fn a_write_that_is_acknowledged_before_its_sync_is_detected() {
 }
 
 #[test]
-fn a_hold_that_is_lost_in_a_handoff_is_detected() {
-    assert_detected("handoff-omits-holds", "smoke-handoff", "hold");
+fn a_replica_that_reuses_its_id_after_losing_its_disk_is_detected() {
+    assert_detected("incarnation-reused", "smoke-disk-replacement", "incarnation");
 }
 
 #[test]
-fn taint_or_an_approval_that_reaches_another_user_is_detected() {
-    assert_detected("sessions-share-taint", "smoke-many-users", "once");
-    assert_detected("approval-ignores-user", "smoke-many-users", "approval");
+fn risk_or_an_approval_that_reaches_another_user_is_detected() {
+    assert_detected("users-share-risk", "smoke-many-users", "risk");
+    assert_detected("approved-target-ignores-user", "smoke-many-users", "approval");
 }
 
 #[test]
 fn a_key_that_survives_an_erasure_is_detected() {
-    assert_detected("retired-kek-kept", "smoke-erasure", "erasure");
+    assert_detected("erasure-completes-early", "smoke-erasure", "erasure");
 }
 
 #[test]
@@ -137,18 +138,18 @@ fn slow_every_scenario_ends_as_expected() {
 }
 
 #[test]
-#[ignore = "slow: simulates seeds for four planted bugs"]
+#[ignore = "slow: simulates seeds for each bug that has no scenario"]
 fn slow_some_injected_bugs_are_detected_within_a_few_seeds() {
-    for bug in ["no-dedupe", "over-grant-by-one", "acknowledge-before-sync", "quarantine-lost-at-failover"] {
-        assert_succeeds(&["mutants", "--bug", bug, "--seeds", "12", "--seconds", "40"]);
+    for bug in PLANTED.iter().filter(|bug| bug.scenario.is_none()) {
+        assert_succeeds(&["mutants", "--bug", bug.name, "--seeds", "12", "--seconds", "40"]);
     }
 }
 
 #[test]
 #[ignore = "slow: simulates a scenario for each bug"]
 fn slow_scenarios_detect_injected_bugs_that_random_plans_rarely_trigger() {
-    for regression in nethical_sim::scenario::regressions::ALL {
-        assert_succeeds(&["mutants", "--bug", regression.bug]);
+    for bug in PLANTED.iter().filter(|bug| bug.scenario.is_some()) {
+        assert_succeeds(&["mutants", "--bug", bug.name]);
     }
 }
 

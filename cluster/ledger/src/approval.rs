@@ -18,7 +18,7 @@ use nethical_protocol::limits::{
     APPROVAL_RETENTION_S, APPROVALS_PENDING_PER_USER_MAX, APPROVALS_PER_AGENT_MAX, APPROVALS_PER_GROUP_MAX,
     APPROVALS_PER_USER_HOUR_MAX,
 };
-use nethical_protocol::probe;
+use nethical_protocol::sometimes;
 
 use crate::agent::AgentKey;
 use crate::command::Requester;
@@ -145,12 +145,12 @@ impl Approvals {
     /// Returns an agent's newest approval for the action with this digest, whatever its state.
     pub fn newest(&self, requester: Requester, digest: KeyedId) -> Option<(ApprovalKey, &Approval)> {
         let agent = requester.agent;
-        let leaf_index = if probe::planted("approval-digest-ignored") {
-            self.of_requester(requester).next()?.0
-        } else {
-            self.by_digest.range((agent, digest, 0)..=(agent, digest, u64::MAX)).next_back()?.2
-        };
-        let key = ApprovalKey { slot: agent.slot, leaf_index };
+        let newest = self.by_digest.range((agent, digest, 0)..=(agent, digest, u64::MAX)).next_back();
+        sometimes!(
+            newest.is_none() && self.of_requester(requester).next().is_some(),
+            "only other actions had approvals"
+        );
+        let key = ApprovalKey { slot: agent.slot, leaf_index: newest?.2 };
         Some((key, self.entries.get(&key)?))
     }
 

@@ -14,7 +14,6 @@ use nethical_protocol::decision::Verdict;
 use nethical_protocol::detector::DetectorFailure;
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, LimitNumber, Slot};
 use nethical_protocol::limits::REQUEST_SKEW_MAX_MS;
-use nethical_protocol::probe;
 use nethical_protocol::settings::quarantine::HoldEffect;
 use nethical_protocol::sha256::Sha256;
 use nethical_protocol::version::ClusterVersion;
@@ -76,15 +75,6 @@ pub struct CommandV1 {
     /// The body of the audit record. The proposer encrypts it (see the `body` module of the audit
     /// crate), and it is stored next to the audit leaf. The state machine never reads it.
     pub body: Vec<u8>,
-}
-
-impl CommandV1 {
-    /// Returns `true` if this command's audit leaf must be omitted, because a test has enabled the
-    /// injected bug `audit-leaf-skipped`. The bug affects one decision in 32.
-    pub fn is_skipped(&self) -> bool {
-        let is_chosen = |header: &HeaderV1| matches!(header, HeaderV1::Decide(decide) if decide.body_commitment[0] < 8);
-        probe::planted("audit-leaf-skipped") && is_chosen(&self.header)
-    }
 }
 
 /// Type and contents of a command.

@@ -180,7 +180,7 @@ impl Dedup {
         }
         let requests = self.tenants.get(&tenant);
         let low_water_ms = requests.map_or(0, |requests| requests.low_water_ms).max(self.low_water_ms);
-        if request.issued_at(now_ms) <= low_water_ms && !probe::planted("dedup-eviction-re-executes") {
+        if request.issued_at(now_ms) <= low_water_ms {
             sometimes!(true, "a request whose id may have been evicted was refused");
             return Some(OutcomeV1::TooOld { low_water_ms });
         }
@@ -195,6 +195,7 @@ impl Dedup {
         let group = record.group;
         let is_same_content = record.content == request.content;
         sometimes!(is_same_content, "a duplicate request was detected during apply");
+        sometimes!(is_same_content && group.is_some(), "a duplicate request was detected after a handoff");
         sometimes!(!is_same_content, "a request id was reused with different content");
         Some(if is_same_content {
             OutcomeV1::Duplicate { leaf_index, group }

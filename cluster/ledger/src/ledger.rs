@@ -173,9 +173,6 @@ pub struct Ledger {
     /// `holds`, from `reservations` and from `approvals`. Those tables are bounded, so the index is
     /// bounded too.
     timers: OrdSet<(u64, Timer)>,
-    /// Set from the time a snapshot is restored until the next entry is applied. This flag is read
-    /// only when a test has enabled the injected bug `double-apply`.
-    pub is_behind_snapshot: bool,
 }
 
 impl Ledger {
@@ -216,7 +213,6 @@ impl Ledger {
             expired_items: Vec::new(),
             version: ClusterVersion::FIRST,
             timers: OrdSet::new(),
-            is_behind_snapshot: false,
         }
     }
 
@@ -235,15 +231,6 @@ impl Ledger {
             return vec![stale; entry.commands.len()];
         }
         self.advance(entry.now_ns);
-        if std::mem::take(&mut self.is_behind_snapshot) && probe::planted("double-apply") {
-            // The injected bug applies the commands an extra time, without leaving request ids or
-            // leaves.
-            let dedup = self.dedup.clone();
-            let next_leaf = self.next_leaf;
-            entry.commands.iter().for_each(|command| drop(self.apply(entry.now_ns, command)));
-            self.dedup = dedup;
-            self.next_leaf = next_leaf;
-        }
         entry.commands.iter().map(|command| self.apply(entry.now_ns, command)).collect()
     }
 
@@ -289,7 +276,7 @@ impl Ledger {
         };
         let leaf_index = outcome.adds_leaf().then(|| {
             let leaf_index = self.next_leaf;
-            self.next_leaf += u64::from(!command.is_skipped());
+            self.next_leaf += 1;
             self.record_request(&command.header, leaf_index);
             leaf_index
         });

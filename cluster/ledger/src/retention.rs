@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 
 use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::limits::RETENTION_GRACE_S;
-use nethical_protocol::probe;
 use nethical_protocol::settings::retention::{Age, LegalHoldUpdate, LegalScope, RetentionAges, RetentionClass};
+use nethical_protocol::{probe, sometimes};
 
 const CLASS_COUNT: usize = RetentionClass::ALL.len();
 
@@ -80,15 +80,16 @@ impl TenantRetention {
     /// Returns the state after switching to the periods `ages` at `now_ns`. It keeps the cutoffs
     /// that the current periods have reached.
     fn with_ages(&self, ages: RetentionAges, now_ns: u64) -> Self {
+        sometimes!(ages.shortest().ns() > self.ages.shortest().ns(), "a retention period was extended");
         let cutoffs = |cutoff_of: fn(&Self, RetentionClass, u64) -> u64| {
             RetentionClass::ALL.map(|class| cutoff_of(self, class, now_ns))
         };
-        let expiry_cutoffs_ns = if probe::planted("longer-retention-restores-bodies") {
-            [0; CLASS_COUNT]
-        } else {
-            cutoffs(Self::expired_before)
-        };
-        Self { ages, since_ns: now_ns, expiry_cutoffs_ns, drop_cutoffs_ns: cutoffs(Self::dropped_before) }
+        Self {
+            ages,
+            since_ns: now_ns,
+            expiry_cutoffs_ns: cutoffs(Self::expired_before),
+            drop_cutoffs_ns: cutoffs(Self::dropped_before),
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use imbl::OrdMap;
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::SESSION_IDLE_S;
-use nethical_protocol::{probe, sometimes};
+use nethical_protocol::sometimes;
 
 use crate::agent::AgentKey;
 use crate::agent::behaviour::{RepeatRun, SessionLabels};
@@ -52,9 +52,6 @@ impl SessionKey {
     /// Returns the key for an action. A user's actions without a session form one session, and so do
     /// an agent's actions that have neither.
     pub fn new(agent: AgentKey, session: KeyedId, user: KeyedId) -> Self {
-        if probe::planted("sessions-share-taint") {
-            return Self { agent, id: KeyedId::NONE };
-        }
         Self { agent, id: if session.is_none() { user } else { session } }
     }
 }

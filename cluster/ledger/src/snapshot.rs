@@ -21,9 +21,9 @@ use rkyv::rancor;
 use nethical_protocol::control::{HoldUpdate, LimitUpdate, TenantUpdate};
 use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::limits::{COSTS_PER_ACTION_MAX, LIMITS_MATCHING_MAX, SNAPSHOT_BYTES_MAX};
-use nethical_protocol::probe;
 use nethical_protocol::settings::quarantine::QuarantineUpdate;
 use nethical_protocol::size::encoded_bytes;
+use nethical_protocol::sometimes;
 
 use crate::agent::release_hold::ReleaseApprovals;
 use crate::agent::{AgentEntry, AgentKey};
@@ -209,7 +209,7 @@ impl Ledger {
                 .iter()
                 .map(|limit| (limit.definition.clone(), limit.created_rev, limit.changed_rev))
                 .collect(),
-            holds: self.holds.iter().filter(|_| !probe::planted("holds-not-in-snapshot")).cloned().collect(),
+            holds: self.holds.iter().cloned().collect(),
             agents: clone_entries(self.agents.iter()),
             agents_swept_to: self.agents_swept_to,
             buckets: clone_entries(self.quota.buckets.iter()),
@@ -265,6 +265,7 @@ impl Ledger {
             let placement = ledger.tenants.get(&definition.tenant).copied().unwrap_or_default();
             ledger.quota.limits.restore(definition, created_rev, changed_rev, placement);
         }
+        sometimes!(!record.holds.is_empty(), "a hold was loaded from a snapshot");
         record.holds.into_iter().for_each(|definition| ledger.holds.place(definition));
         ledger.agents = record.agents.into_iter().collect();
         ledger.agents_swept_to = record.agents_swept_to;
@@ -372,8 +373,10 @@ fn validated_body(bytes: &[u8]) -> Result<&[u8], SnapshotError> {
         return Err(SnapshotError::Length);
     }
     let checksum = crc32c::crc32c_append(crc32c::crc32c(&header[..16]), body);
-    let is_intact = header[16..20] == checksum.to_le_bytes() || probe::planted("snapshot-without-checksum");
-    if !is_intact { Err(SnapshotError::Checksum) } else { Ok(body) }
+    if header[16..20] != checksum.to_le_bytes() {
+        return Err(SnapshotError::Checksum);
+    }
+    Ok(body)
 }
 
 /// Copies the entries of a table.

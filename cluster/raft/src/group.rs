@@ -635,8 +635,7 @@ impl Group {
         }
 
         let complete = incoming.take().expect("set above");
-        let is_intact =
-            Sha256::digest(&complete.body).as_slice() == chunk.digest || probe::planted("snapshot-without-checksum");
+        let is_intact = Sha256::digest(&complete.body).as_slice() == chunk.digest;
         if is_intact { ChunkOutcome::Complete(complete.body) } else { ChunkOutcome::Continue(0) }
     }
 

@@ -125,11 +125,7 @@ impl LogStore {
     /// Returns the index of the last entry that has been purged or is about to be. A replica that
     /// is missing this entry must be sent a snapshot.
     pub fn purged_index(&self) -> u64 {
-        let pending = if probe::planted("pending-purge-ignored") {
-            0
-        } else {
-            self.requested_purge_index.load(Ordering::Acquire)
-        };
+        let pending = self.requested_purge_index.load(Ordering::Acquire);
         self.inner.lock().purged.map_or(0, |id| id.index).max(pending)
     }
 

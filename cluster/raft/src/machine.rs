@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use nethical_env;
 use nethical_env::Fault;
-use nethical_protocol::{always, probe, sometimes};
+use nethical_protocol::{always, sometimes};
 
 use super::checksum::{self, Checksum};
 use super::snapshot::SnapshotStore;
@@ -132,7 +132,7 @@ impl Adapter {
 /// position immediately, because the next entry may not arrive for a long time.
 fn restore_machine(machine: &mut dyn Machine, meta: &SnapshotMeta, body: &[u8]) -> Result<(), Fault> {
     machine.restore(body)?;
-    if let Some(last) = meta.last_log_id.as_ref().filter(|_| !probe::planted("snapshot-position-not-restored")) {
+    if let Some(last) = &meta.last_log_id {
         machine.advance_to(term_of(last), last.index);
     }
     Ok(())

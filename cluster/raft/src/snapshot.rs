@@ -17,7 +17,7 @@ use nethical_env;
 use nethical_env::{BlockingPool, Clock, Disk, run_blocking};
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::limits::SNAPSHOT_BYTES_MAX;
-use nethical_protocol::{frame, probe, sometimes};
+use nethical_protocol::{frame, sometimes};
 
 use super::codec::{SnapshotMetaV1, VoteV1};
 use super::types::{LogId, Snapshot, SnapshotData, SnapshotMeta, term_of};
@@ -170,9 +170,13 @@ impl SnapshotStore {
         // vote, and the snapshot is ignored.
         let vote_term = log.vote.as_deref().map(VoteV1::from_bytes).transpose()?.map(|vote| vote.term);
         let snapshot_last = snapshot_last.filter(|id| vote_term >= Some(term_of(id))).map(|id| id.index);
-        let snapshot_last = snapshot_last.filter(|_| !probe::planted("installed-snapshot-counted-as-lost"));
 
         let log_last_index = log.last_index.or(log.purged.as_ref().map(|(index, _)| *index));
+        sometimes!(snapshot_last > log_last_index, "a replica's snapshot was ahead of its log");
+        sometimes!(
+            snapshot_last.is_some() && snapshot_last == log_last_index,
+            "a snapshot covered a replica's entire log"
+        );
         Ok(Some(log_last_index.max(snapshot_last).unwrap_or(0)))
     }
 
@@ -252,7 +256,7 @@ pub fn decode(bytes: &[u8]) -> Result<Snapshot, String> {
     if u64::from_le_bytes(*length) != body.len() as u64 || body.len() > SNAPSHOT_BYTES_MAX {
         return Err("invalid length".to_owned());
     }
-    if Sha256::digest(body).as_slice() != digest && !probe::planted("snapshot-without-checksum") {
+    if Sha256::digest(body).as_slice() != digest {
         return Err("checksum mismatch".to_owned());
     }
     let meta = SnapshotMeta::try_from(&meta).map_err(|error| error.to_string())?;

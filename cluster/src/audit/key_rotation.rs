@@ -35,7 +35,7 @@ use nethical_protocol::control::{Author, ControlAck};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::ring::RingNode;
-use nethical_protocol::{probe, sometimes};
+use nethical_protocol::sometimes;
 
 use crate::audit::proofs::Proofs;
 use crate::audit::reader::entry::internal_error;
@@ -233,9 +233,6 @@ async fn fetch_key(rotation: &KeyRotation, number: u32, public: PublicKey) -> Re
 /// Destroys retired private keys. Also destroys private keys that were never activated because a
 /// different private key was chosen for the same key generation.
 async fn destroy_retired_keys(rotation: &KeyRotation, signing: &SigningKeyHistory) -> Result<(), Problem> {
-    if probe::planted("signing-seed-kept") {
-        return Ok(());
-    }
     let is_cluster_key_obsolete = |number: u32, public: &PublicKey| {
         let key = signing.keys().iter().find(|key| key.generation.number == number);
         key.is_some_and(|key| key.generation.public_key != *public || !key.generation.is_currently_active())
@@ -415,9 +412,6 @@ async fn fence_retired_keys(
     retired: &[PublicKey],
     generation_min: u32,
 ) -> Result<Vec<PublicKey>, Problem> {
-    if probe::planted("signing-seed-kept") {
-        return Ok(Vec::new());
-    }
     rotation.signer.key_store.fence_retired(retired, generation_min).await.map_err(key_store_error)
 }
 

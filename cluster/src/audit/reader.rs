@@ -22,7 +22,7 @@ use nethical_protocol::api::*;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, NodeId};
 use nethical_protocol::limits::FRAME_BYTES_MAX;
-use nethical_protocol::probe;
+use nethical_protocol::sometimes;
 
 use crate::audit::reader::barrier::CommittedSizes;
 use crate::audit::reader::messages::{
@@ -251,12 +251,10 @@ impl AuditReader {
                 ),
             )
         };
-        if probe::planted("duplicate-needs-local-record")
-            && let Some(local) = self.local_leaves(group, index, 1).await
-            && !local.is_ok_and(|response| !response.records.is_empty())
-        {
-            return Err(unreadable_record("it is not on this node".to_owned()));
-        }
+        sometimes!(
+            self.replicas.audit_store(group).is_some_and(|store| store.gap().is_some()),
+            "a leaf was read while the local audit log had a gap"
+        );
         let records = self.record(group, index).await?;
         let absent = || {
             Problem::new(

@@ -22,7 +22,7 @@ use nethical_protocol::api::RemoteHome;
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::error::{Code, Problem, Redirect};
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::probe;
+use nethical_protocol::sometimes;
 use nethical_protocol::topology::home::{Home, HomeSpec};
 use nethical_protocol::topology::presets::format_residency;
 use nethical_protocol::topology::{Member, MemberState, Topology};
@@ -86,7 +86,7 @@ pub fn admits_request(
             .tenant(tenant)
             .and_then(|tenant| residency.topology.partition_of_agent(&tenant.spec, agent)),
     };
-    group.is_some_and(|group| residency.admits(group, from)) || probe::planted("query-outside-residency")
+    group.is_some_and(|group| residency.admits(group, from))
 }
 
 /// Returns `true` if a node in `region` may have the keys that are recorded under `name`, which is a
@@ -121,7 +121,7 @@ impl Residency {
     /// # Errors
     /// Returns `residency-redirect` if this node is outside the partition's residency.
     pub fn check_partition(&self, group: GroupId) -> Result<(), Problem> {
-        match self.topology.home_of(group).filter(|home| !self.may_read(home)) {
+        match self.topology.home_of(group).filter(|home| !self.includes_local_node(home)) {
             Some(home) => Err(self.redirect(&home.spec, false)),
             None => Ok(()),
         }
@@ -132,7 +132,7 @@ impl Residency {
     /// # Errors
     /// Returns `residency-redirect` if this node is outside the partition's residency.
     pub fn check_actions(&self, tenant: &TenantSpec, group: GroupId) -> Result<(), Problem> {
-        match self.topology.home_of(group).filter(|home| !self.may_forward(home)) {
+        match self.topology.home_of(group).filter(|home| !self.includes_local_node(home)) {
             Some(home) => Err(self.redirect(&home.spec, tenant.homes().len() == 1)),
             None => Ok(()),
         }
@@ -146,7 +146,7 @@ impl Residency {
     /// Returns `residency-redirect` if the actions must be sent to another node.
     pub fn check_agent(&self, tenant: &TenantSpec, agent: Option<&str>) -> Result<(), Problem> {
         // The common case, which avoids looking up the agent's partition.
-        if self.topology.homes.iter().all(|home| self.may_forward(home)) {
+        if self.topology.homes.iter().all(|home| self.includes_local_node(home)) {
             return Ok(());
         }
         if let Some(agent) = agent {
@@ -155,7 +155,7 @@ impl Residency {
         }
 
         let is_outside_all_homes =
-            self.homes_of(Some(tenant)).is_ok_and(|homes| !homes.iter().any(|home| self.may_forward(home)));
+            self.homes_of(Some(tenant)).is_ok_and(|homes| !homes.iter().any(|home| self.includes_local_node(home)));
         match self.topology.home(tenant.default_home_name()).filter(|_| is_outside_all_homes) {
             Some(home) => Err(self.redirect(&home.spec, true)),
             None => Ok(()),
@@ -204,9 +204,10 @@ impl Residency {
         {
             visible.lost.extend(self.topology.lost_in(&home.spec.name));
             let partitions = self.topology.partitions_of(&home.spec.name);
-            if self.may_read(home) {
+            if self.includes_local_node(home) {
                 visible.partitions.extend(partitions);
             } else {
+                sometimes!(true, "a query omitted a home because of its residency");
                 let partitions = partitions.map(|group| group.0).collect();
                 let endpoints = self.endpoints(&home.spec);
                 visible.remote_homes.push(RemoteHome { home: home.spec.name.clone(), partitions, endpoints });
@@ -238,12 +239,8 @@ impl Residency {
         home.spec.residency.is_empty() || home.spec.allows(self.topology.region(node))
     }
 
-    fn may_read(&self, home: &Home) -> bool {
-        self.is_in_residency(home, self.local_node) || probe::planted("query-outside-residency")
-    }
-
-    fn may_forward(&self, home: &Home) -> bool {
-        self.is_in_residency(home, self.local_node) || probe::planted("forward-outside-residency")
+    fn includes_local_node(&self, home: &Home) -> bool {
+        self.is_in_residency(home, self.local_node)
     }
 
     /// Builds a `residency-redirect` error, which lists the endpoints that can serve the request.

@@ -28,7 +28,7 @@ use nethical_ledger::outcome::OutcomeV1;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, Slot};
 use nethical_protocol::limits::STALE_RETRIES_MAX;
-use nethical_protocol::{probe, sometimes};
+use nethical_protocol::sometimes;
 use nethical_raft::group::ProposeError;
 
 use crate::decide::actor::command::BuiltCommand;
@@ -186,8 +186,7 @@ impl AgentState {
 
     /// Starts the timer, unless no request can be waiting or the running timer fires early enough.
     fn set_expiry_timer(&mut self, myself: ActorRef<Message>) {
-        let is_idle = self.backlog.is_empty() && self.paused.is_empty();
-        if is_idle || probe::planted("backlog-not-expired") {
+        if self.backlog.is_empty() && self.paused.is_empty() {
             self.backlog_expires_at = Duration::MAX;
             return;
         }
@@ -208,6 +207,7 @@ impl AgentState {
     /// Rejects the expired requests in the backlog and in the paused sessions, and recomputes the
     /// earliest expiry of the others.
     fn expire_backlog(&mut self) {
+        sometimes!(!self.backlog.is_empty(), "the expiry timer fired while actions waited in an agent's backlog");
         let now = self.leader_state.now();
         self.backlog_expires_at = Duration::MAX;
         for queue in self.paused.values_mut().chain([&mut self.backlog]) {

@@ -174,12 +174,8 @@ impl PartitionMachine {
                 .to_owned(),
             )
         })?;
-        // Only an injected bug skips a leaf.
-        let is_skipped = command.is_skipped();
         let (record, leaf) = build_record(leaf, Bytes::from(command.body));
-        if !is_skipped {
-            self.append(&record);
-        }
+        self.append(&record);
         self.appender.check_stored_root()?;
         Ok(AppliedCommand { outcome, record: Some(AppendedLeaf { leaf, hash: record.hash }) })
     }
@@ -334,7 +330,6 @@ impl Machine for PartitionMachine {
             .ok_or_else(|| fault("its summary of the audit log (the Merkle frontier) is invalid".into()))?;
         self.ledger = ledger;
         self.appender.check_stored_root()?;
-        self.ledger.is_behind_snapshot = self.appender.is_stored_root_checked();
         Ok(())
     }
 
@@ -343,9 +338,6 @@ impl Machine for PartitionMachine {
     }
 
     fn advance_to(&mut self, term: u64, index: u64) {
-        if probe::planted("quarantine-lost-at-failover") {
-            self.ledger.remove_all_holds();
-        }
         self.applied_position.send_replace((term, index));
     }
 }

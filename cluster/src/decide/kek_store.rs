@@ -15,7 +15,7 @@ use nethical_audit::keys::kek_file::{self, KEKS_MAX, KekSet, KeyEncryptionKey};
 use nethical_audit::keys::subject::kek_id;
 use nethical_env::{Disk, Scope};
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::probe;
+use nethical_protocol::sometimes;
 
 use crate::runtime::key_file::MirroredKeyFile;
 
@@ -58,7 +58,6 @@ impl KeyFileState {
 
     fn forbids(&self, key: &KeyEncryptionKey) -> bool {
         self.min_sequences.get(&key.group).is_some_and(|min_sequence| key.sequence < *min_sequence)
-            && !probe::planted("destroyed-kek-accepted")
     }
 }
 
@@ -117,6 +116,7 @@ impl KekStore {
                 return false;
             }
             if state.forbids(&key) {
+                sometimes!(true, "an outdated key-encryption key was refused");
                 error =
                     Some("cannot store the key-encryption key: it is outdated, and this node accepts only newer keys");
                 return false;

@@ -14,7 +14,7 @@ use nethical_env::{self, timeout};
 use nethical_ledger::command::{CommandV1, HeaderV1};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, NodeId};
-use nethical_protocol::probe;
+use nethical_protocol::sometimes;
 use nethical_raft::group::{Group, Leadership};
 
 use crate::decide::LeaderContext;
@@ -200,6 +200,10 @@ impl PartitionReplica {
             join_all(repeats.map(|repeats| self.propose(&leader_state, repeats, Vec::new(), HOUSEKEEPING_INTERVAL)))
                 .await;
             if self.next_tick_ns() <= self.context.clock_monitor.log_now_ns(&*self.context.env.clock) {
+                sometimes!(
+                    self.machine.lock().ledger.next_due_ns().is_none(),
+                    "an idle partition advanced its log time"
+                );
                 let _ = self.propose(&leader_state, HeaderV1::Tick, Vec::new(), HOUSEKEEPING_INTERVAL).await;
             }
         }
@@ -214,9 +218,6 @@ impl PartitionReplica {
         let machine = self.machine.lock();
         if machine.version.get() < version {
             return 0;
-        }
-        if probe::planted("idle-log-time-stops") {
-            return machine.ledger.next_due_ns().unwrap_or(u64::MAX);
         }
         let quiet_until_ns = machine.ledger.now_ns().saturating_add(drop_criteria::sweep_interval_ns());
         machine.ledger.next_due_ns().map_or(quiet_until_ns, |due_ns| due_ns.min(quiet_until_ns))

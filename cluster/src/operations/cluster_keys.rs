@@ -20,8 +20,8 @@ use nethical_protocol::control::Author;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
+use nethical_protocol::sometimes;
 use nethical_protocol::topology::{MemberState, Topology};
-use nethical_protocol::{probe, sometimes};
 
 use crate::control::residency::may_have_keys;
 use crate::control::state::{ControlCommandV1, invalid};
@@ -123,7 +123,8 @@ impl FetchKeysRequestV1 {
         missing_keys.retain(|id, key| {
             // A topology that is older than the key may still list a node that was removed before it.
             let is_allowed = key.epoch <= topology.epoch && key_holders(&topology, &key.home).contains(&from);
-            !self.known_ids.contains(id) && (is_allowed || probe::planted("keys-sent-to-any-node"))
+            sometimes!(!is_allowed, "a key was withheld from a node");
+            !self.known_ids.contains(id) && is_allowed
         });
         FetchKeysResponseV1 { keys: missing_keys }
     }

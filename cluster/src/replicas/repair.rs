@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use nethical_env::Env;
 use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
 use nethical_protocol::limits::SNAPSHOT_BYTES_MAX;
-use nethical_protocol::{probe, sometimes};
+use nethical_protocol::sometimes;
 use nethical_raft::codec::LogIdV1;
 use nethical_raft::repair::{Inventory, RepairedLog, Run, Salvage, plan, run_payloads};
 use nethical_raft::snapshot::{self, AuditFlushBarrier, SnapshotStore};
@@ -172,9 +172,6 @@ impl LogRepair {
                 responding",
                 ReplicaId(*voter)
             )));
-        }
-        if probe::planted("repair-truncates-log") {
-            repaired.entries.truncate(repaired.entries.len() / 2);
         }
         let recovered = repaired.install(group, &self.replicas.wal, &self.snapshot_store(group)).await?;
 

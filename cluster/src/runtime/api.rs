@@ -27,7 +27,7 @@ use nethical_protocol::decision::{ActionOutcome, ItemAnswer, Settlement};
 use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::hook::UsageStatus;
 use nethical_protocol::ids::{DecisionId, GroupId};
-use nethical_protocol::probe;
+use nethical_protocol::sometimes;
 use nethical_protocol::status::ReadyCheck;
 use nethical_protocol::topology::Addresses;
 
@@ -392,8 +392,8 @@ impl Handlers {
             [GetStatus::ROUTE.name, ListMembers::ROUTE.name, GetCaller::ROUTE.name].contains(&route.name);
         if let Some(topology) = self.topology.as_ref().filter(|_| !is_served_before_join)
             && let Err(problem) = check_joined(&topology.latest())
-            && !probe::planted("operations-served-before-joining")
         {
+            sometimes!(true, "an operation was refused before the node had joined");
             return Err(problem);
         }
         self.by_name.get(route.name).map(Box::as_ref).ok_or_else(|| {

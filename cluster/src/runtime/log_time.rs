@@ -79,9 +79,6 @@ pub struct ClockMonitor {
     /// confirmed.
     latest_ns: AtomicU64,
     progress: Mutex<LogProgress>,
-    /// This node's wall clock at the last round of probes, as in [`ClockSample::origin_ns`]. Only
-    /// the injected bug `clock-compared-at-probe-time` uses it.
-    local_origin_ns: AtomicU64,
 }
 
 struct ClockSample {
@@ -105,7 +102,6 @@ impl ClockMonitor {
             jump_max_ns: jump_max_s.saturating_mul(1_000_000_000),
             latest_ns: AtomicU64::new(0),
             progress: Mutex::default(),
-            local_origin_ns: AtomicU64::new(0),
         }
     }
 
@@ -186,9 +182,6 @@ impl ClockMonitor {
     pub fn record_local_clock(&self, clock: &dyn Clock) {
         let latest_ns = self.latest_ns.load(Ordering::Relaxed);
         let wall_ns = clock.wall_ns();
-        if probe::planted("clock-compared-at-probe-time") {
-            self.local_origin_ns.store(wall_ns.saturating_sub(clock.now().as_nanos() as u64), Ordering::Relaxed);
-        }
         if latest_ns > 0 && wall_ns.saturating_sub(latest_ns) <= self.jump_max_ns {
             self.record_past_time(wall_ns);
         }
@@ -273,11 +266,6 @@ impl ClockMonitor {
 
     /// Returns the agreed interval, relative to this node's clock.
     fn agreed_interval(&self, reading: ClockReading, voters: &[NodeId]) -> Result<Interval, NoMajority> {
-        if probe::planted("clock-majority-of-all-members") {
-            let members: Vec<NodeId> = self.probes.lock().keys().copied().chain([self.node]).collect();
-            return self.majority_interval(&members, reading);
-        }
-
         let control_interval = self.majority_interval(&(self.control_voters)(), reading);
         // A group with one voter would only compare this node's clock with itself.
         if control_interval.is_ok() || voters.len() < 2 {
@@ -296,7 +284,7 @@ impl ClockMonitor {
         };
         let intervals: Vec<Interval> = voters.iter().filter_map(interval_of).collect();
 
-        let quorum = if probe::planted("expiry-without-clock-quorum") { 1 } else { voters.len() / 2 + 1 };
+        let quorum = voters.len() / 2 + 1;
         marzullo::intersect(&intervals, quorum)
             .ok_or(NoMajority { known_clocks: intervals.len(), voters: voters.len() })
     }
@@ -311,11 +299,7 @@ impl ClockMonitor {
             return Some(LOCAL_INTERVAL);
         }
 
-        let local_origin_ns = if probe::planted("clock-compared-at-probe-time") {
-            i128::from(self.local_origin_ns.load(Ordering::Relaxed))
-        } else {
-            i128::from(reading.wall_ns) - reading.now.as_nanos() as i128
-        };
+        let local_origin_ns = i128::from(reading.wall_ns) - reading.now.as_nanos() as i128;
         Some(Interval::around(sample.origin_ns - local_origin_ns, sample.error_ns + TOLERANCE_NS))
     }
 }
@@ -443,7 +427,8 @@ impl LogTimeStamper {
         self.corrected_at = self.at;
         let Ok(now_ns) = self.monitor.now_ns(clock, &(self.voters)()) else { return };
 
-        if now_ns.saturating_sub(self.estimate_ns) > CLOCK_ERROR_NS_MAX && !probe::planted("log-time-stays-behind") {
+        if now_ns.saturating_sub(self.estimate_ns) > CLOCK_ERROR_NS_MAX {
+            sometimes!(true, "log time jumped forward to a corrected clock");
             self.at = clock.now();
             self.monitor.progress.lock().record_jump(self.estimate_ns, now_ns, self.at);
             self.monitor.record_log_time(now_ns, clock);

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::probe;
 use nethical_protocol::topology::{ReplicaPlacement, Topology};
 use nethical_raft::group::Group;
 
@@ -32,7 +31,7 @@ impl Assignments {
             Assignment::Desired
         } else if !placement.former.contains(&local_node) {
             if self.is_current { Assignment::Stray } else { Assignment::MaybeStray }
-        } else if placement.is_settled || probe::planted("moved-replica-deleted-early") {
+        } else if placement.is_settled {
             Assignment::Released
         } else {
             Assignment::Leaving

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use nethical_env::Env;
 use nethical_protocol::ids::{GroupId, ReplicaId};
-use nethical_protocol::{probe, sometimes};
+use nethical_protocol::sometimes;
 use nethical_raft::codec::VoteV1;
 use nethical_raft::log_store::is_blank;
 use nethical_raft::repair::Salvage;
@@ -96,12 +96,8 @@ impl ReplicaManager {
 
     /// Makes everything durable that an earlier Raft core or a failed effect may have left unsynced.
     pub(super) async fn sync_disk(&self) -> io::Result<()> {
-        if !probe::planted("core-restarted-on-unsynced-log") {
-            self.handles.replicas.wal.flush().await?;
-        }
-        if !probe::planted("core-restarted-on-unsynced-snapshot") {
-            sync_directories(&self.handles.env).await?;
-        }
+        self.handles.replicas.wal.flush().await?;
+        sync_directories(&self.handles.env).await?;
         Ok(())
     }
 
@@ -155,7 +151,7 @@ impl ReplicaManager {
             tracing::error!(partition = %group, ?snapshot_index, ?purged_index, "the replica's snapshot is missing");
             return Ok(DataCondition::SnapshotMissing);
         }
-        if !has_vote && !probe::planted("missing-log-ignored") {
+        if !has_vote {
             return Ok(DataCondition::LogMissing);
         }
 

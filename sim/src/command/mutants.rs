@@ -2,10 +2,8 @@
 //! injected bug within a given number of seeds. It also verifies that the seed that revealed a bug
 //! passes all checks without that bug.
 //!
-//! A bug that is listed in [`regressions`] must cause the listed failure of its scenario. All other
-//! bugs are tested with random plans, where a bug counts as detected only if it violates an
-//! invariant or a check of the client history. It does not count as detected if it merely makes a
-//! node exit, panic or fail to recover.
+//! A bug counts as detected only if all the checks that it lists in [`PLANTED`] fail in one run of its
+//! scenario, or of a random plan if it has no scenario.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -15,18 +13,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
 
-use nethical_sim::catalog::PLANTED;
+use nethical_sim::catalog::{self, InjectedBug, PLANTED};
 use nethical_sim::plan::Plan;
 use nethical_sim::run::Report;
 use nethical_sim::run::runner;
-use nethical_sim::scenario::regressions::{self, Regression};
 
 use super::fuzz::{now, progress_bar};
 use crate::{MutantArguments, Output};
 
-/// Checks that indicate a failure without identifying its cause. Their violations do not count as
-/// detecting a bug.
-const UNSPECIFIC_CHECKS: [&str; 7] = ["no-panic", "no-exit", "no-leak", "liveness", "convergence", "restart", "setup"];
+/// Number of seeds of a scenario to try. Some bugs depend on a race that does not occur with every
+/// seed.
+const SCENARIO_SEEDS: u64 = 8;
 
 /// The result for one injected bug.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -48,23 +45,22 @@ struct MutantResult {
 /// Tests every selected injected bug. The exit code is 1 if any bug is not detected.
 pub fn mutants(arguments: &MutantArguments) -> anyhow::Result<ExitCode> {
     if arguments.list {
-        PLANTED.iter().for_each(|(bug, description)| println!("{bug:<40} {description}"));
+        for bug in PLANTED {
+            println!("{:<40} {}", bug.name, bug.description);
+        }
         return Ok(ExitCode::SUCCESS);
     }
-    if let Some(bug) = &arguments.bug {
-        let is_known = PLANTED.iter().any(|(name, _)| name == bug);
-        anyhow::ensure!(is_known, "unknown injected bug {bug:?}; run `mutants --list` to see all bugs");
-    }
-    let selected =
-        PLANTED.iter().map(|(bug, _)| *bug).filter(|bug| arguments.bug.as_deref().is_none_or(|only| only == *bug));
-    let bugs: Vec<&'static str> = selected.collect();
+    let bugs = match &arguments.bug {
+        Some(name) => std::slice::from_ref(catalog::find_bug(name)?),
+        None => PLANTED,
+    };
     let bar = progress_bar(bugs.len() as u64, arguments.output);
     let baseline = BaselineCache::default();
     let mut results = Vec::new();
     for bug in bugs {
-        bar.set_message(bug);
-        results.push(match regressions::for_bug(bug) {
-            Some(regression) => run_scenario(regression)?,
+        bar.set_message(bug.name);
+        results.push(match bug.scenario {
+            Some(scenario) => run_scenario(bug, scenario)?,
             None => run_random_plans(bug, arguments, &baseline),
         });
         bar.inc(1);
@@ -97,20 +93,17 @@ impl BaselineCache {
 }
 
 /// Finds the first seed with which the scenario fails because of the bug.
-fn run_scenario(regression: &Regression) -> anyhow::Result<MutantResult> {
+fn run_scenario(bug: &InjectedBug, scenario_name: &str) -> anyhow::Result<MutantResult> {
     let started_at = now();
-    let scenario = super::scenarios::find(regression.scenario)?;
-    let mut mutant = MutantResult { bug: regression.bug, scenario: Some(scenario.name), ..MutantResult::default() };
+    let scenario = super::scenarios::find(scenario_name)?;
+    let mut mutant = MutantResult { bug: bug.name, scenario: Some(scenario.name), ..MutantResult::default() };
 
-    for seed in 1..=regressions::SEEDS {
+    for seed in 1..=SCENARIO_SEEDS {
         let plan = scenario.plan(seed);
-        let planted = Plan { planted: Some(regression.bug.to_owned()), ..plan.clone() };
+        let planted = Plan { planted: Some(bug.name.to_owned()), ..plan.clone() };
         mutant.runs += 1;
         let Ok(result) = runner::execute(&planted) else { continue };
-        let failures = scenario.check(&result.report);
-        let Some(failure) = failures.into_iter().find(|failure| failure.starts_with(regression.failure)) else {
-            continue;
-        };
+        let Some(failure) = detected_failure(bug, &result.report) else { continue };
 
         if runner::execute(&plan).is_ok_and(|result| scenario.check(&result.report).is_empty()) {
             mutant.seed = Some(seed);
@@ -125,7 +118,7 @@ fn run_scenario(regression: &Regression) -> anyhow::Result<MutantResult> {
 }
 
 /// Finds the first seed whose random plan fails because of the bug.
-fn run_random_plans(bug: &'static str, arguments: &MutantArguments, baseline: &BaselineCache) -> MutantResult {
+fn run_random_plans(bug: &InjectedBug, arguments: &MutantArguments, baseline: &BaselineCache) -> MutantResult {
     let started_at = now();
     let next_seed = AtomicU64::new(arguments.from);
     let runs = AtomicU64::new(0);
@@ -139,11 +132,11 @@ fn run_random_plans(bug: &'static str, arguments: &MutantArguments, baseline: &B
                 return;
             }
             let plan = nethical_sim::plan::swarm::generate(seed, arguments.seconds);
-            let planted = Plan { planted: Some(bug.to_owned()), ..plan.clone() };
+            let planted = Plan { planted: Some(bug.name.to_owned()), ..plan.clone() };
             runs.fetch_add(1, Ordering::Relaxed);
             // A bug that aborts the whole run does not count as detected.
             let Ok(result) = runner::execute(&planted) else { continue };
-            let Some(failure) = detected_failure(&result.report) else { continue };
+            let Some(failure) = detected_failure(bug, &result.report) else { continue };
             if !baseline.passes_without_bug(&plan) {
                 unclean.lock().expect("no worker panics").push(seed);
                 continue;
@@ -161,12 +154,16 @@ fn run_random_plans(bug: &'static str, arguments: &MutantArguments, baseline: &B
     let (seed, failure) = first_detection.into_inner().expect("no worker panics").unzip();
     let unclean = unclean.into_inner().expect("no worker panics");
     let seconds = now().duration_since(started_at).as_secs_f64();
-    MutantResult { bug, scenario: None, seed, failure, runs: runs.into_inner(), unclean, seconds }
+    MutantResult { bug: bug.name, scenario: None, seed, failure, runs: runs.into_inner(), unclean, seconds }
 }
 
-fn detected_failure(report: &Report) -> Option<String> {
-    let specific = report.violations.iter().find(|violation| !UNSPECIFIC_CHECKS.contains(&violation.check));
-    specific.map(|violation| format!("{}: {}", violation.check, violation.what))
+/// Describes the violation of the bug's first check. Returns `None` unless all its checks have failed.
+fn detected_failure(bug: &InjectedBug, report: &Report) -> Option<String> {
+    let mut violations = Vec::new();
+    for check in bug.checks {
+        violations.push(report.violations.iter().find(|violation| violation.check == *check)?);
+    }
+    violations.first().map(|violation| format!("{}: {}", violation.check, violation.what))
 }
 
 fn print_results(results: &[MutantResult]) {

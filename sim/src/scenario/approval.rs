@@ -50,7 +50,13 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "Messages that answer or claim approvals are dropped, duplicated and reordered, and all callers \
                retry.",
         expected: Expected::Pass,
-        expected_events: &[USED, "a duplicate request was detected during apply"],
+        expected_events: &[
+            USED,
+            "a duplicate request was detected during apply",
+            "an action matched a used approval",
+            "an action matched a pending approval",
+            "only other actions had approvals",
+        ],
         bounds: RELAXED_BOUNDS,
         build: |seed| {
             let all: Vec<u64> = (1..=5).collect();

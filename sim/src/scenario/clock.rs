@@ -85,6 +85,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected_events: &[
             "a request with a future timestamp was decided",
             "a duplicate request was detected during apply",
+            "log time jumped forward to a corrected clock",
         ],
         bounds: RELAXED_BOUNDS,
         build: |seed| {
@@ -138,7 +139,7 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "A temporary hold is requested while one node is down and the control group's leader has a clock \
                that is an hour behind, and the hold must not expire early.",
         expected: Expected::Pass,
-        expected_events: &["a hold on a tenant or the cluster was enforced"],
+        expected_events: &["a hold on a tenant or the cluster was enforced", NO_MAJORITY],
         bounds: RELAXED_BOUNDS,
         build: |seed| {
             let builder = PlanBuilder::three_nodes(seed);

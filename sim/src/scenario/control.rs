@@ -183,7 +183,7 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "API keys are revoked while a node is isolated, and the node must not accept callers until it has \
                fetched the last page of changes.",
         expected: Expected::Pass,
-        expected_events: &["a key was revoked"],
+        expected_events: &["a key was revoked", "a node refused a caller while it caught up"],
         bounds: DEFAULT_BOUNDS,
         build: |seed| {
             // Each page contains one event, so catching up takes several round trips. The isolation
@@ -239,7 +239,10 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "A hold is placed on a tenant while a partition has no quorum, and the partition's next leader \
                must apply the hold before it makes a decision.",
         expected: Expected::Pass,
-        expected_events: &["a hold on a tenant or the cluster was enforced"],
+        expected_events: &[
+            "a hold on a tenant or the cluster was enforced",
+            "a leader had to apply control changes before deciding",
+        ],
         bounds: RELAXED_BOUNDS,
         build: |seed| {
             // Clients make long pauses, so that some send their first request after the hold was
@@ -301,7 +304,11 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "A node installs a snapshot and becomes the leader before it has copied the audit log, and must \
                answer retries with records from other replicas.",
         expected: Expected::Pass,
-        expected_events: &["a leader's snapshot was installed", "a duplicate request returned the recorded response"],
+        expected_events: &[
+            "a leader's snapshot was installed",
+            "a duplicate request returned the recorded response",
+            "a leaf was read while the local audit log had a gap",
+        ],
         bounds: RELAXED_BOUNDS,
         build: |seed| {
             let builder = PlanBuilder::new(seed, &[0, 1, 2], 1).seconds(40).workload(|workload| {

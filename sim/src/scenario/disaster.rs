@@ -21,7 +21,13 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "All disks are lost while approvals are in use, and the restore must neither reuse an id (etcd \
                16028) nor revive an approval (Vault 28378).",
         expected: Expected::Pass,
-        expected_events: &[RESTORED, LOST, FETCHED, "a hold was reported as backed up"],
+        expected_events: &[
+            RESTORED,
+            LOST,
+            FETCHED,
+            "a hold was reported as backed up",
+            "a restore expired an open approval",
+        ],
         bounds: DEFAULT_BOUNDS,
         build: |seed| {
             // Make full (base) backups frequent, because closed audit segments are uploaded only as
@@ -73,7 +79,11 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "All disks are rolled back, and partitions whose backups are no newer than their disks must not \
                pass the startup check either.",
         expected: Expected::Pass,
-        expected_events: &["a disk rollback was detected", RESTORED],
+        expected_events: &[
+            "a disk rollback was detected",
+            RESTORED,
+            "another group's rollback failed a partition's startup check",
+        ],
         bounds: RELAXED_BOUNDS,
         build: |seed| PlanBuilder::mostly_idle(seed).seconds(30).disaster(Disaster::QuietRollback).build(),
     },
@@ -134,7 +144,12 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "A leader writes a full backup while one of its audit segments is corrupt, and must upload the \
                segment after repairing it.",
         expected: Expected::Pass,
-        expected_events: &["a damaged audit segment was repaired", FETCHED, RESTORED],
+        expected_events: &[
+            "a damaged audit segment was repaired",
+            FETCHED,
+            RESTORED,
+            "a segment that the backup lacked was repaired",
+        ],
         bounds: RELAXED_BOUNDS,
         build: |seed| {
             // Disable the scrubber, so that the backup is first to detect the corruption. Keep the

@@ -349,7 +349,7 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "A node restarts from snapshots that cover the entire logs of idle partitions, and its replicas \
                must report the same positions as their peers.",
         expected: Expected::Pass,
-        expected_events: &["a snapshot was written"],
+        expected_events: &["a snapshot was written", "a snapshot covered a replica's entire log"],
         bounds: RELAXED_BOUNDS,
         build: |seed| {
             let builder = PlanBuilder::mostly_idle(seed).seconds(30).knob("snapshot.log-bytes", 0);
@@ -403,7 +403,10 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "A node restarts with an empty disk while its peers' replicas are still starting, and must not \
                reuse its old replica ids.",
         expected: Expected::Pass,
-        expected_events: &["a lost replica was replaced under a new id"],
+        expected_events: &[
+            "a lost replica was replaced under a new id",
+            "a node was polled before its replica had started",
+        ],
         bounds: RELAXED_BOUNDS,
         build: wipes_while_peers_start,
     },
@@ -412,7 +415,10 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "Holds are sent to a node with an empty disk that has no list of partitions yet, and must not be \
                refused for matching no agent.",
         expected: Expected::Pass,
-        expected_events: &["a lost replica was replaced under a new id"],
+        expected_events: &[
+            "a lost replica was replaced under a new id",
+            "an operation was refused before the node had joined",
+        ],
         bounds: RELAXED_BOUNDS,
         build: holds_on_empty_node,
     },
@@ -435,7 +441,11 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "A follower loses power just after it has acknowledged a snapshot, and must keep its vote because \
                the other follower's disk is replaced.",
         expected: Expected::Pass,
-        expected_events: &["a leader's snapshot was installed", "a lost replica was replaced under a new id"],
+        expected_events: &[
+            "a leader's snapshot was installed",
+            "a lost replica was replaced under a new id",
+            "a replica's snapshot was ahead of its log",
+        ],
         bounds: RELAXED_BOUNDS,
         build: |seed| wipes_after_snapshot_install(seed, 17_500),
     },

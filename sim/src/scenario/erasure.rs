@@ -61,7 +61,7 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "Copies of a key-encryption key are delayed until an erasure has destroyed that key, and no node \
                may store them.",
         expected: Expected::Pass,
-        expected_events: &[ERASED, ERASURE_COMPLETED, DESTROYED],
+        expected_events: &[ERASED, ERASURE_COMPLETED, DESTROYED, "an outdated key-encryption key was refused"],
         bounds: RELAXED_BOUNDS,
         build: key_arrives_late,
     },
@@ -70,7 +70,13 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "A new replica loses power after it has fetched the key-encryption key, and a leader with an \
                outdated topology must not complete an erasure without that replica.",
         expected: Expected::Pass,
-        expected_events: &[ERASED, ERASURE_COMPLETED, "ring.fetched", "an erasure waited for a replica"],
+        expected_events: &[
+            ERASED,
+            ERASURE_COMPLETED,
+            "ring.fetched",
+            "an erasure waited for a replica",
+            "an erasure waited for the leader's topology",
+        ],
         bounds: RELAXED_BOUNDS,
         build: stale_leader,
     },

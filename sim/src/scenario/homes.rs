@@ -194,6 +194,7 @@ pub const SCENARIOS: &[Scenario] = &[
             "an unreachable node was replaced",
             "an erasure waited for a replica",
             "an erasure completed",
+            "an erasure waited for a former replica",
         ],
         bounds: RELAXED_BOUNDS,
         build: unreachable_node,
@@ -212,7 +213,13 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "Clients send actions and audit queries to all nodes, and no record may reach a node outside its \
              home's permitted regions until that node's region is permitted too.",
         expected: Expected::Pass,
-        expected_events: &[REDIRECTED, "a residency was widened", "the voters of a partition were changed"],
+        expected_events: &[
+            REDIRECTED,
+            "a residency was widened",
+            "the voters of a partition were changed",
+            "a query omitted a home because of its residency",
+            "a home's own object store was used",
+        ],
         bounds: DEFAULT_BOUNDS,
         build: enforces_residency,
     },
@@ -221,7 +228,7 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "A node restarts while its link to a nearby region is congested, and no replica may move to a \
                more distant region.",
         expected: Expected::Pass,
-        expected_events: &["leadership was transferred"],
+        expected_events: &["leadership was transferred", "a longer round trip was ignored until it persists"],
         bounds: Bounds { rebalances_max: 0, ..DEFAULT_BOUNDS },
         build: restarts_in_congestion,
     },

@@ -29,7 +29,10 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "flood-beside-small-tenant",
         description: "One tenant floods a partition with slow disks, and another tenant's actions must not fail.",
         expected: Expected::Pass,
-        expected_events: &["a flood's excess actions were rejected"],
+        expected_events: &[
+            "a flood's excess actions were rejected",
+            "the expiry timer fired while actions waited in an agent's backlog",
+        ],
         bounds: DEFAULT_BOUNDS,
         build: |seed| {
             PlanBuilder::three_nodes(seed)

@@ -15,7 +15,7 @@ pub const SCENARIOS: &[Scenario] = &[Scenario {
     description: "The keys are rotated twice in a cluster with a residency, a node loses its disk, and the cluster is \
            restored.",
     expected: Expected::Pass,
-    expected_events: &[ROTATED, "a cluster was restored"],
+    expected_events: &[ROTATED, "a cluster was restored", "a key was withheld from a node"],
     bounds: DEFAULT_BOUNDS,
     build: |seed| {
         let builder = PlanBuilder::new(seed, &[0, 0, 0, 1, 1, 1], 2).home_per_region().seconds(40);

@@ -352,7 +352,13 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "A leaving node loses power before it has deleted its partitions, and erasures must wait for the \
                deletion.",
         expected: Expected::Pass,
-        expected_events: &["leave.lost", "an erasure waited for a replica", "an erasure completed", "a node left"],
+        expected_events: &[
+            "leave.lost",
+            "an erasure waited for a replica",
+            "an erasure completed",
+            "a node left",
+            "an erasure waited for a former replica",
+        ],
         bounds: MOVE_BOUNDS,
         build: crashes_while_leaving,
     },
@@ -365,6 +371,7 @@ pub const SCENARIOS: &[Scenario] = &[
             "a leader's snapshot was installed",
             "a node deleted a partition that had moved away",
             "a node left",
+            "a segment writer was stopped before its next write",
         ],
         bounds: MOVE_BOUNDS,
         build: leaves_while_fetching,
@@ -374,7 +381,11 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "A node deletes a replica in the middle of a scrub, and must not repair the deleted audit \
                segments.",
         expected: Expected::Pass,
-        expected_events: &["a node deleted a partition that had moved away", "a node left"],
+        expected_events: &[
+            "a node deleted a partition that had moved away",
+            "a node left",
+            "a replica was stopped during a scrub",
+        ],
         bounds: MOVE_BOUNDS,
         build: leaves_while_scrubbing,
     },
@@ -400,7 +411,7 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "The leader of an idle partition leaves the cluster, and no node may forward the next requests to \
                it.",
         expected: Expected::Pass,
-        expected_events: &["leadership was transferred", "a node left"],
+        expected_events: &["leadership was transferred", "a node left", "a leader hint named a node without a replica"],
         bounds: MOVE_BOUNDS,
         build: idle_leader_leaves,
     },
@@ -428,7 +439,11 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "Each node in turn is drained while new leaders are slow to start, and queries must still return \
                every record body.",
         expected: Expected::Pass,
-        expected_events: &["a node was drained", "leadership was transferred"],
+        expected_events: &[
+            "a node was drained",
+            "leadership was transferred",
+            "a query waited over a second for its page",
+        ],
         bounds: MOVE_BOUNDS,
         build: |seed| {
             let drain = |builder: PlanBuilder, node: u64| {
@@ -468,6 +483,7 @@ pub const SCENARIOS: &[Scenario] = &[
             "copy.part",
             "copy.placed",
             "a node deleted a partition that had moved away",
+            "a change of voters waited for a new replica",
         ],
         bounds: MOVE_BOUNDS,
         build: manual_move,
@@ -573,7 +589,12 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "The leader loses its disk during a replica move, and the outgoing replica must still provide a \
                quorum.",
         expected: Expected::Pass,
-        expected_events: &["a partition was moved manually", "a node deleted a partition that had moved away"],
+        expected_events: &[
+            "a partition was moved manually",
+            "a node deleted a partition that had moved away",
+            "members.stall",
+            "a lost replica was replaced under a new id",
+        ],
         bounds: MOVE_BOUNDS,
         build: loses_disk_during_move,
     },
@@ -591,7 +612,11 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "A new replica is slow to sync the audit log that it fetched, and must not become a voter before \
                the sync.",
         expected: Expected::Pass,
-        expected_events: &["a leader's snapshot was installed", "the voters of a partition were changed"],
+        expected_events: &[
+            "a leader's snapshot was installed",
+            "the voters of a partition were changed",
+            "fetched audit records were not yet durable",
+        ],
         bounds: MOVE_BOUNDS,
         build: learner_syncs_slowly,
     },
@@ -600,7 +625,12 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "A learner that was ready to vote receives a snapshot while the leader's purge is pending, and \
                must not be promoted on its old report.",
         expected: Expected::Pass,
-        expected_events: &["members.stall", "log.delay-purge", "the voters of a partition were changed"],
+        expected_events: &[
+            "members.stall",
+            "log.delay-purge",
+            "the voters of a partition were changed",
+            "a learner was no longer ready for promotion",
+        ],
         bounds: MOVE_BOUNDS,
         build: learner_falls_behind,
     },
@@ -609,7 +639,11 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "A leader is deposed just before it promotes a learner, and must not promote it after the next \
                leader has sent it a snapshot.",
         expected: Expected::Pass,
-        expected_events: &["members.stall", "the voters of a partition were changed"],
+        expected_events: &[
+            "members.stall",
+            "the voters of a partition were changed",
+            "a deposed leader did not promote a learner",
+        ],
         bounds: MOVE_BOUNDS,
         build: deposed_before_promotion,
     },

@@ -89,7 +89,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "permanent-firewall-at-leader",
         description: "No node can connect to the control group's leader, but its own calls succeed.",
         expected: Expected::Pass,
-        expected_events: &[CHECKED],
+        expected_events: &[CHECKED, "a node detected that its peers cannot connect to it"],
         bounds: RELAXED_BOUNDS,
         build: |seed| with_permanent_fault(seed, |nodes| Fault::Firewall { node: nodes[0] }),
     },

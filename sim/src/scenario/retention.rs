@@ -31,7 +31,7 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "Record bodies expire while nodes are killed in turn, and one node loses power just as it becomes \
                a leader.",
         expected: Expected::Pass,
-        expected_events: &[EXPIRED],
+        expected_events: &[EXPIRED, "a retention period was extended"],
         bounds: RELAXED_BOUNDS,
         build: |seed| {
             with_short_retention(seed)
@@ -45,7 +45,11 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "The workload ends between two scans for expired bodies, and the idle partitions must still \
                remove those bodies from their warm segments.",
         expected: Expected::Pass,
-        expected_events: &[EXPIRED, "a deleted body was removed from its segment"],
+        expected_events: &[
+            EXPIRED,
+            "a deleted body was removed from its segment",
+            "an idle partition advanced its log time",
+        ],
         bounds: RELAXED_BOUNDS,
         build: |seed| {
             // The scans are due at 20 s and 40 s of log time.

@@ -29,7 +29,7 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "A partition's leader is killed, and its successor must serve all requests and enforce a \
                quarantine.",
         expected: Expected::Pass,
-        expected_events: &[RETRIED_GOAL],
+        expected_events: &[RETRIED_GOAL, "a hold on an agent was enforced"],
         bounds: Bounds { leader_changes: (7, u64::MAX), ..DEFAULT_BOUNDS },
         build: |seed| {
             let builder = with_light_load(seed, 2).admin_op(7_000, quarantine(0, 15_000));
@@ -97,7 +97,11 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "smoke-handoff",
         description: "A node joins, and quarantined agents must stay quarantined when they move to a new partition.",
         expected: Expected::Pass,
-        expected_events: &["a new partition was opened", "agents were handed off to another partition"],
+        expected_events: &[
+            "a new partition was opened",
+            "agents were handed off to another partition",
+            "a hold was handed off with its agent",
+        ],
         bounds: DEFAULT_BOUNDS,
         build: |seed| {
             let builder = with_light_load(seed, 1).fleet(|fleet| fleet.spares = 1);

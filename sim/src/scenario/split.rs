@@ -84,7 +84,12 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "One partition splits into five, and agents must keep their holds, counters, deduplication \
                records and names.",
         expected: Expected::Pass,
-        expected_events: &[OPENED, MOVED, "names of agents were taken over from another partition"],
+        expected_events: &[
+            OPENED,
+            MOVED,
+            "names of agents were taken over from another partition",
+            "a hold was handed off with its agent",
+        ],
         bounds: RELAXED_BOUNDS,
         build: |seed| with_split(seed).build(),
     },
@@ -102,7 +107,12 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "Each handoff of hash slots to another partition is delayed by up to a second while clients retry \
              their requests.",
         expected: Expected::Pass,
-        expected_events: &[MOVED, "a duplicate request was detected during apply"],
+        expected_events: &[
+            MOVED,
+            "a duplicate request was detected during apply",
+            "an action reached a partition that did not own its slot",
+            "a duplicate request was detected after a handoff",
+        ],
         bounds: RELAXED_BOUNDS,
         build: slow_handoffs,
     },

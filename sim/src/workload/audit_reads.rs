@@ -11,6 +11,7 @@ use super::Workload;
 use nethical_protocol::api::*;
 use nethical_protocol::error::Code;
 use nethical_protocol::ids::NodeId;
+use nethical_protocol::sometimes;
 
 use crate::environment::administrator::Execute;
 use crate::environment::residency_observer::DataOwner;
@@ -46,8 +47,11 @@ impl Workload {
             let node = self.random_node(rng);
             let Some(running) = self.fleet.node(node) else { continue };
             let service = running.service.clone();
+            let sent_at = self.fleet.clock().now();
             let call = running.scope.spawn(async move { service.execute(ListEntries { query }).await });
             if let Ok(Ok(page)) = call.await {
+                let waited = self.fleet.clock().now() - sent_at;
+                sometimes!(waited > Duration::from_secs(1), "a query waited over a second for its page");
                 for id in page.entries.iter().chain(&page.provisional_entries).map(|entry| entry.decision_id) {
                     self.fleet
                         .residency_observations()

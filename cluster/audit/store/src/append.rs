@@ -69,12 +69,6 @@ impl LogAppender {
         Some(())
     }
 
-    /// Returns `true` once the replay of the Raft log has caught up with the stored segments and
-    /// the two Merkle roots have been compared. Also returns `true` if no leaves were stored.
-    pub fn is_stored_root_checked(&self) -> bool {
-        self.stored_root.is_none()
-    }
-
     /// Compares the root of the tree built by replaying the Raft log with the root of the stored
     /// segments. Does nothing unless both contain the same number of leaves.
     ///

@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering;
 
 use nethical_audit::segment::{DefectKind, SegmentDefect};
 use nethical_protocol::ids::{GroupId, LogId};
+use nethical_protocol::sometimes;
 
 use super::{AuditStore, Inner};
 
@@ -154,6 +155,7 @@ impl AuditStore {
         self.gap().or_else(|| {
             let durable = self.progress.borrow().durable;
             let fetched = self.snapshot_leaves.load(Ordering::SeqCst);
+            sometimes!(durable < fetched, "fetched audit records were not yet durable");
             (durable < fetched).then_some((durable, fetched))
         })
     }

@@ -30,7 +30,6 @@ use nethical_audit::segment::{
 use nethical_audit::tree::{Hash, TILE_LEAVES, TileTree};
 use nethical_env::{Disk, File};
 use nethical_protocol::ids::LogId;
-use nethical_protocol::probe;
 
 use crate::checkpoint::{PublishedCheckpoint, Signers};
 use crate::host::RawRecord;
@@ -390,7 +389,7 @@ impl AuditStore {
     /// already be deleted, and a new file would never be cleaned up.
     async fn lock_for_rewrite(&self) -> io::Result<tokio::sync::MutexGuard<'_, ()>> {
         let guard = self.rewrite_lock.lock().await;
-        if self.is_stopped.load(Ordering::SeqCst) && !probe::planted("repair-after-deletion") {
+        if self.is_stopped.load(Ordering::SeqCst) {
             Err(io::Error::other("this node's replica of the partition was stopped"))
         } else {
             Ok(guard)

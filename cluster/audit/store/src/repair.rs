@@ -13,7 +13,7 @@ use nethical_audit::segment::{SegmentScan, has_body_root, has_valid_record_lengt
 use nethical_audit::tree::{leaf_hash, root_of};
 use nethical_env::read_all;
 use nethical_protocol::ids::NodeId;
-use nethical_protocol::{always, probe, sometimes};
+use nethical_protocol::sometimes;
 
 use super::host::{PeerReplicas, Peers};
 use super::scrub::{RateLimit, SealedSegment, is_present_or_droppable};
@@ -94,9 +94,7 @@ impl AuditStore {
                 let mut rotated = peers.clone();
                 rotated.nodes.rotate_left(attempt);
                 let (rebuilt, fetched) = self.rebuild(&rotated, target, reused_index, rate_limit).await?;
-                let matches_seal = rebuilt.digest == target.seal.content_digest;
-                if matches_seal || probe::planted("repair-data-not-verified") {
-                    always!(matches_seal, "repair-matches-seal", "{} of partition {}", target.path, self.log.group);
+                if rebuilt.digest == target.seal.content_digest {
                     self.install_rebuilt(target, rebuilt).await?;
                     return Ok(fetched);
                 }
@@ -243,10 +241,7 @@ impl AuditStore {
         if matches_tile_root(&local, root) {
             return Ok((local, 0));
         }
-        let is_valid = |records: &Records| {
-            let skips_verification = probe::planted("repair-data-not-verified") && records.len() as u64 == TILE_LEAVES;
-            skips_verification || matches_tile_root(records, root)
-        };
+        let is_valid = |records: &Records| matches_tile_root(records, root);
         let completed = self.complete_tile(peers, &local, from, is_valid).await;
         completed.ok_or_else(|| {
             io::Error::other(format!(

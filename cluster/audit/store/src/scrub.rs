@@ -12,7 +12,7 @@ use nethical_audit::segment::warm::{WARM_HEADER_BYTES, WarmCheck};
 use nethical_audit::segment::{Corruption, DefectKind, FrameSpan, HEADER_BYTES, SegmentCheck, SegmentDefect};
 use nethical_env::Clock;
 use nethical_env::rate_limit::cost_of;
-use nethical_protocol::{probe, sometimes};
+use nethical_protocol::sometimes;
 
 use super::*;
 use crate::drop_criteria::DropCriteria;
@@ -155,7 +155,8 @@ impl AuditStore {
         };
 
         // The result does not apply if the file was replaced or deleted in the meantime.
-        let is_stopped = self.is_stopped.load(Ordering::SeqCst) && !probe::planted("repair-after-deletion");
+        let is_stopped = self.is_stopped.load(Ordering::SeqCst);
+        sometimes!(is_stopped, "a replica was stopped during a scrub");
         if !self.inner.lock().is_current(&target.segment) || is_stopped {
             return None;
         }

@@ -59,9 +59,7 @@ impl AuditStore {
         while !self.is_stopped.load(Ordering::SeqCst) {
             if let Err(error) = self.write_round(&*host, &mut synced_at).await {
                 tracing::error!(partition = %self.log.group, %error, "cannot write audit segments; stopping the node");
-                if !probe::planted("segment-write-error-not-fatal") {
-                    host.stop_node(&error);
-                }
+                host.stop_node(&error);
                 return;
             }
             let until_sync = sync_interval().saturating_sub(clock.now().saturating_sub(synced_at));
@@ -121,7 +119,11 @@ impl AuditStore {
     /// its files may already be deleted.
     pub(super) async fn lock_write_round(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
         let round = self.write_round_lock.lock().await;
-        (!self.is_stopped.load(Ordering::SeqCst) || probe::planted("checkpoint-after-deletion")).then_some(round)
+        if self.is_stopped.load(Ordering::SeqCst) {
+            sometimes!(true, "a segment writer was stopped before its next write");
+            return None;
+        }
+        Some(round)
     }
 
     fn next_index(&self) -> u64 {

@@ -25,7 +25,7 @@ use nethical_env;
 use nethical_env::Clock;
 use nethical_protocol::api::TierView;
 use nethical_protocol::ids::GroupId;
-use nethical_protocol::{probe, sometimes};
+use nethical_protocol::sometimes;
 
 use super::host::Peers;
 use super::recovery::{UNKNOWN_BODY_HASH, scan_to_end};
@@ -294,10 +294,8 @@ impl AuditStore {
         let file_bytes = offset + trailer.len() as u64;
         file.write_at(offset, Bytes::from(trailer)).await?;
         nethical_env::fault_point(rate_limit.clock, "warm.written").await;
-        if !probe::planted("source-deleted-before-copy-synced") {
-            file.sync().await?;
-            self.verify_temp(target, &*file, &footer, rate_limit).await?;
-        }
+        file.sync().await?;
+        self.verify_temp(target, &*file, &footer, rate_limit).await?;
         nethical_env::fault_point(rate_limit.clock, "warm.verified").await;
 
         let search = IndexSummary::read(&*self.disk, &path, footer.index).await?;

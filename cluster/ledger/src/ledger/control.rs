@@ -8,16 +8,12 @@
 use nethical_protocol::control::{ControlUpdate, HoldUpdate, TenantUpdate};
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId};
 use nethical_protocol::settings::quarantine::QuarantineUpdate;
-use nethical_protocol::{probe, sometimes};
+use nethical_protocol::sometimes;
 
 use super::expire::Timer;
 use super::{ActivePolicy, Ledger};
 use crate::command::ApplyControlV1;
 use crate::outcome::OutcomeV1;
-
-/// The amount by which holds expire too early when a test enables the injected bug
-/// `hold-expires-early`.
-const EARLY_NS: u64 = 1_500_000_000;
 
 impl Ledger {
     /// Builds the control state at `revision` from one update for each current item, in the form
@@ -149,12 +145,10 @@ impl Ledger {
     /// Places or replaces a tenant-wide or cluster-wide hold, unless it has already expired.
     fn place_cluster_hold(&mut self, hold: &HoldUpdate) {
         self.lift_cluster_hold(hold.id);
-        let early_ns = if probe::planted("hold-expires-early") { EARLY_NS } else { 0 };
-        let until_ns = hold.until_ns.saturating_sub(early_ns);
-        let is_expired = hold.until_ns != 0 && until_ns <= self.now_ns;
+        let is_expired = hold.until_ns != 0 && hold.until_ns <= self.now_ns;
         if !is_expired {
-            self.set_timer(until_ns, Timer::ControlHold(hold.id));
-            self.holds.place(HoldUpdate { until_ns, ..hold.clone() });
+            self.set_timer(hold.until_ns, Timer::ControlHold(hold.id));
+            self.holds.place(hold.clone());
         }
     }
 

@@ -42,6 +42,7 @@ impl Ledger {
     /// Decides an action, with the checks in the order that the module documentation lists.
     pub(super) fn decide(&mut self, decide: &DecideV1) -> OutcomeV1 {
         if !self.owns(decide.actor.slot) {
+            sometimes!(true, "an action reached a partition that did not own its slot");
             return OutcomeV1::SlotElsewhere;
         }
         if let Some(dedup_outcome) = self.dedup.check(decide.actor.tenant, &decide.request, self.now_ms()) {

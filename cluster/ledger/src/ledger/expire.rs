@@ -9,7 +9,6 @@ use nethical_protocol::sometimes;
 use super::Ledger;
 use crate::agent::AgentKey;
 use crate::approval::ApprovalKey;
-use crate::hold::ClusterHolds;
 use crate::outcome::OutcomeV1;
 use crate::quota::reservation::ReservationKey;
 
@@ -100,17 +99,6 @@ impl Ledger {
             .chain(approvals)
             .filter(|(until_ns, _)| *until_ns != 0)
             .collect();
-    }
-
-    /// Removes all holds. Only the injected bug `quarantine-lost-at-failover` calls this method.
-    pub fn remove_all_holds(&mut self) {
-        let timers = std::mem::take(&mut self.timers).into_iter();
-        self.timers = timers.filter(|(_, timer)| matches!(timer, Timer::Reservation(_) | Timer::Approval(_))).collect();
-        self.holds = ClusterHolds::default();
-        self.releases.clear();
-        for agent in self.agents.values_mut() {
-            agent.release_hold();
-        }
     }
 
     /// Handles a `Tick` by sweeping obsolete counters, agents, sessions and targets. Items that were due

@@ -41,7 +41,7 @@
 use std::collections::BTreeSet;
 
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, LimitNumber, Slot};
-use nethical_protocol::{probe, sometimes};
+use nethical_protocol::sometimes;
 
 use super::Ledger;
 use super::encryption::subject_id;
@@ -109,7 +109,7 @@ impl Ledger {
             frozen_state,
             erasures: Vec::new(),
         });
-        if !slots.is_empty() && !probe::planted("source-decides-after-handoff") {
+        if !slots.is_empty() {
             ownership.last_release = Some(id);
             ownership.foreign_slots.extend(slots);
             ownership.foreign_slots.sort_unstable();
@@ -253,12 +253,9 @@ impl Ledger {
     /// caller updates the ownership of the slots.
     pub(super) fn absorb(&mut self, part: Self) {
         for (key, agent) in part.agents.iter() {
-            let mut agent = *agent;
-            if probe::planted("handoff-omits-holds") {
-                agent.release_hold();
-            }
+            sometimes!(agent.hold.is_some(), "a hold was handed off with its agent");
             agent.hold.into_iter().for_each(|hold| self.set_timer(hold.until_ns, Timer::Agent(*key)));
-            self.agents.insert(*key, agent);
+            self.agents.insert(*key, *agent);
             // This partition stores the agent's name in encrypted form, using its own key for the
             // agent. Mark that key as used. Otherwise, erasing the agent would not destroy the key.
             self.subjects.record_derived_key_use(&subject_id(key));
@@ -270,9 +267,7 @@ impl Ledger {
             self.quota.denials.insert(*key, *denial);
         }
         self.releases.extend(part.releases);
-        if !probe::planted("handoff-omits-request-ids") {
-            self.dedup.absorb(part.dedup);
-        }
+        self.dedup.absorb(part.dedup);
         self.hold_dedup.absorb(part.hold_dedup);
         self.sessions.absorb(part.sessions);
         self.targets.absorb(&part.targets);

@@ -14,8 +14,8 @@ use nethical_protocol::control::caller::HoldAuthority;
 use nethical_protocol::decision::AgentStatus;
 use nethical_protocol::ids::{GroupId, KeyedId, Slot};
 use nethical_protocol::limits::SLOTS;
-use nethical_protocol::probe;
 use nethical_protocol::settings::quarantine::HoldEffect;
+use nethical_protocol::sometimes;
 
 use super::Ledger;
 use crate::agent::{AgentEntry, AgentHold, AgentKey};
@@ -48,8 +48,8 @@ impl Ledger {
         let now_ns = now_ns.max(self.now_ns + 1);
         // This index is for the leaf that records the start of the era.
         self.next_leaf += 1;
-        let approvals =
-            if probe::planted("approvals-survive-restore") { 0 } else { self.approvals.expire_open_at(now_ns) };
+        let approvals = self.approvals.expire_open_at(now_ns);
+        sometimes!(approvals > 0, "a restore expired an open approval");
 
         let live: Vec<_> =
             self.reservations.iter().filter(|(_, reservation)| !reservation.is_overdue).map(|(key, _)| *key).collect();

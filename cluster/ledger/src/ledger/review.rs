@@ -23,7 +23,7 @@
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{APPROVAL_RETENTION_S, APPROVAL_TTL_S_MAX};
-use nethical_protocol::{probe, sometimes};
+use nethical_protocol::sometimes;
 
 use super::expire::Timer;
 use super::quarantine::Profiles;
@@ -117,17 +117,21 @@ impl Ledger {
     /// approval, approved targets, or a pending approval.
     fn find_approval(&self, decide: &DecideV1, now_ns: u64) -> Option<Review> {
         let newest = self.approvals.newest(decide.requester(), decide.review.digest);
+        sometimes!(
+            newest.is_some_and(|(_, approval)| approval.state == ApprovalState::Used),
+            "an action matched a used approval"
+        );
         let exact = newest.and_then(|(key, approval)| match approval.state {
             ApprovalState::Denied if now_ns < approval.until_ns => Some(Review::Denied(approval.review_leaf_index)),
             ApprovalState::Pending => Some(Review::Pending(key)),
             ApprovalState::Approved => Some(Review::Approved(key)),
-            ApprovalState::Used if probe::planted("approval-used-twice") => Some(Review::Approved(key)),
             _ => None,
         });
+        sometimes!(matches!(exact, Some(Review::Pending(_))), "an action matched a pending approval");
         match exact {
             Some(Review::Denied(_) | Review::Approved(_)) => exact,
             _ if self.has_approved_targets(decide, now_ns) => Some(Review::ApprovedTargets),
-            _ => exact.filter(|_| !probe::planted("approval-not-shared")),
+            _ => exact,
         }
     }
 

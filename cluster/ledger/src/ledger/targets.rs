@@ -6,7 +6,6 @@
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{GroupId, KeyedId};
 use nethical_protocol::limits::{TARGET_TTL_S_DEFAULT, TARGET_TTL_S_MAX, TARGETS_PER_ACTION_MAX};
-use nethical_protocol::probe;
 
 use super::Ledger;
 use super::expire::SWEPT_PER_DECISION;
@@ -51,9 +50,7 @@ impl Ledger {
         let until_ns = match command.change {
             TargetChangeV1::Approve { ttl_s, author } => self.approve_targets(command, ttl_s, author),
             TargetChangeV1::Revoke => {
-                if !probe::planted("revoked-target-kept") {
-                    ids.iter().for_each(|id| self.targets.approved.remove(*id));
-                }
+                ids.iter().for_each(|id| self.targets.approved.remove(*id));
                 0
             }
         };

@@ -10,7 +10,7 @@ use nethical_protocol::action::ActionKind;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{AGENTS_PER_GROUP_HARD_MAX, AGENTS_PER_GROUP_MAX, REASONS_MAX};
-use nethical_protocol::{probe, sometimes};
+use nethical_protocol::sometimes;
 
 use super::Ledger;
 use super::quarantine::Profiles;
@@ -105,9 +105,8 @@ impl Ledger {
     /// Checks that the evaluation is still valid for the current state, and returns the agent's
     /// entry.
     pub(super) fn validate_evaluation(&self, decide: &DecideV1) -> Result<AgentEntry, DecideRejection> {
-        let accepts_stale = probe::planted("stale-evaluation-accepted");
         let Some(policy) = self.policy else { return Err(DecideRejection::Stale(Stale::NoPolicy)) };
-        if policy.revision != decide.policy_rev && !accepts_stale {
+        if policy.revision != decide.policy_rev {
             sometimes!(true, "the policy changed while an action was evaluated");
             return Err(DecideRejection::Stale(Stale::Policy));
         }
@@ -125,12 +124,12 @@ impl Ledger {
         }
         let agent = agent.unwrap_or_default();
         let agent_version = self.policy_summary(&decide.requester(), decide.is_self_reported).version;
-        if agent_version != decide.agent_version && !accepts_stale {
+        if agent_version != decide.agent_version {
             sometimes!(true, "the agent changed while its action was evaluated");
             return Err(DecideRejection::Stale(Stale::Agent));
         }
         let session_version = self.sessions.get(&decide.session_key()).map_or(0, |entry| entry.taint.version);
-        if session_version != decide.session_version && !accepts_stale {
+        if session_version != decide.session_version {
             return Err(DecideRejection::Stale(Stale::Session));
         }
         self.check_keys(decide).map_err(DecideRejection::Stale)?;

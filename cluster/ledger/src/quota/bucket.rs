@@ -20,7 +20,7 @@
 
 use nethical_protocol::control::LimitKind;
 use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
-use nethical_protocol::{probe, sometimes};
+use nethical_protocol::sometimes;
 
 use super::calendar::Window;
 use super::rolling::Cells;
@@ -210,9 +210,8 @@ impl Meter {
         if cost > self.cap() {
             return CapacityCheck::ExceedsCap;
         }
-        let planted_excess = u64::from(probe::planted("over-grant-by-one"));
         // This is the highest usage that leaves room for the cost.
-        let used_max = self.scaled(self.cap() - cost) + self.scaled(planted_excess);
+        let used_max = self.scaled(self.cap() - cost);
         if self.used(bucket, now_ns) <= used_max {
             return CapacityCheck::Available;
         }

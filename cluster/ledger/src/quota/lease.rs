@@ -39,7 +39,7 @@ use nethical_protocol::sha256::Sha256;
 
 use nethical_protocol::ids::{KeyedId, LimitNumber, Slot};
 use nethical_protocol::limits::{LEASES_MAX, SLOTS};
-use nethical_protocol::{always, probe, sometimes};
+use nethical_protocol::{always, sometimes};
 
 use super::bucket::{CLOCK_SKEW_NS, CapacityCheck, Meter};
 use super::recent_use::RecentUse;
@@ -292,7 +292,6 @@ impl Leases {
             others.fold((0, demand.counters.spent), |(leased, used): (u64, u64), (_, account)| {
                 (leased.saturating_add(account.outstanding()), used.saturating_add(account.used))
             });
-        let leased_elsewhere = if probe::planted("lease-granted-twice") { 0 } else { leased_elsewhere };
 
         let account =
             self.accounts.get_or_insert(account_key, LeaseAccount { until_ns: u64::MAX, ..LeaseAccount::default() });
@@ -406,12 +405,8 @@ impl Leases {
         let idle = share.counters.balance().saturating_sub(share.pinned_at(now_ns));
         sometimes!(idle > 0, "a lease was returned");
         share.renewal_paused_until_ns = now_ns.saturating_add(RENEWAL_PAUSE_NS);
-        let mut updated = *share;
-        updated.counters.returned += idle;
-        if !probe::planted("lease-returned-and-kept") {
-            *share = updated;
-        }
-        Some(updated)
+        share.counters.returned += idle;
+        Some(*share)
     }
 
     /// Spends `cost` units of a lease for an allowed action.

@@ -125,9 +125,7 @@ impl RecoveredLog {
             let file = disk.open_log(&segment_path(number), false).await?;
             // Sync the file. After a killed process or a failed sync, the page cache may hold data
             // that is not on the disk.
-            if !probe::planted("wal-not-synced-at-startup") {
-                file.sync_and_evict().await?;
-            }
+            file.sync_and_evict().await?;
             let bytes = file.len().await?;
             let is_full_size = bytes >= segment_bytes;
             let header_bytes = file.read_at(0, SegmentHeader::BYTES).await?;

@@ -351,10 +351,7 @@ impl BatchBuilder {
             self.put(Header { index: *up_to, ..header(Kind::Purge) }, payload);
         }
         for (kind, value) in [(Kind::Vote, &hard_state.vote), (Kind::Committed, &hard_state.committed)] {
-            let is_omitted = || kind == Kind::Vote && probe::planted("vote-lost-on-recycling");
-            if let Some(value) = value
-                && !is_omitted()
-            {
+            if let Some(value) = value {
                 self.put(header(kind), value);
             }
         }

@@ -23,13 +23,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use nethical_audit::tree::leaf_hash;
 use nethical_audit::witness::{self, ADD_CHECKPOINT, Submission};
-use nethical_audit_store::AuditStore;
-use nethical_audit_store::checkpoint::PublishedCheckpoint;
 use nethical_env::timeout;
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::{always, probe, sometimes};
+use nethical_protocol::{always, sometimes};
 
 use crate::audit::proofs::messages::{WitnessesRequestV1, WitnessesResponseV1};
 use crate::audit::proofs::{Proofs, checkpoint};
@@ -229,8 +226,7 @@ async fn submit(
 
     let proof = store.consistency_proof(*witnessed_size, published.size).await?;
     let proof = proof.ok_or("this node's copy of the cluster log is shorter than the published checkpoint")?;
-    let submission =
-        Submission { old_size: *witnessed_size, proof, checkpoint: checkpoint_to_submit(proofs, &store, &published) };
+    let submission = Submission { old_size: *witnessed_size, proof, checkpoint: published.note.clone() };
     let url = format!("{}/{ADD_CHECKPOINT}", witness.url);
     let body = Bytes::from(submission.encode());
     let response = proofs.env.http.post(&url, body, TIMEOUT).await?;
@@ -260,15 +256,4 @@ async fn submit(
         }
         (status, _) => Err(format!("the witness responded with HTTP status {status}").into()),
     }
-}
-
-/// Returns the checkpoint to submit to a witness. If a test has injected the bug
-/// `forked-tree-sent-to-witness`, it returns a checkpoint of a forged tree that only the witness
-/// sees.
-pub(crate) fn checkpoint_to_submit(proofs: &Proofs, store: &AuditStore, published: &PublishedCheckpoint) -> String {
-    if !probe::planted("forked-tree-sent-to-witness") {
-        return published.note.clone();
-    }
-    let forged_root = leaf_hash(&published.size.to_be_bytes());
-    signing::sign(&proofs.signer, store, published.size, forged_root).unwrap_or_default()
 }

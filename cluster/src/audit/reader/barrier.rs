@@ -30,7 +30,7 @@ use crate::runtime::problem::not_found;
 /// Timeout for a quorum to confirm that this node is still the leader.
 pub(crate) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a request to a leader, including any wait for an election.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for this node to receive a configuration that a partition has already applied.
 const REVISION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between checks of whether that configuration has arrived.
@@ -102,7 +102,7 @@ pub async fn committed_size(replicas: &Arc<LocalReplicas>, group: GroupId) -> Re
     }
 
     let request = CommittedRequestV1 { group };
-    let committed: CommittedV1 = Box::pin(read_leader(replicas, group, &request, leader_timeout())).await?;
+    let committed: CommittedV1 = Box::pin(read_leader(replicas, group, &request, LEADER_TIMEOUT)).await?;
     await_revision(replicas, committed.revision).await?;
     Ok(committed.size)
 }
@@ -141,11 +141,6 @@ pub async fn with_timeout(reader: &AuditReader, groups: &[GroupId], max_wait: Du
     let mut barrier = Barrier::default();
     timeout(&*reader.env.clock, max_wait, barrier.extend(reader, groups)).await;
     barrier
-}
-
-/// Returns the timeout for a reader's request to a leader.
-pub(crate) fn leader_timeout() -> Duration {
-    if probe::planted("reader-times-out-early") { Duration::from_millis(800) } else { LEADER_TIMEOUT }
 }
 
 impl CommittedRequestV1 {

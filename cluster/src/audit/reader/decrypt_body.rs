@@ -29,7 +29,7 @@ use nethical_protocol::size::{PageBudget, encoded_bytes, page_len_by};
 use nethical_protocol::{always, sometimes};
 
 use crate::audit::BoxError;
-use crate::audit::reader::barrier::{CONFIRM_TIMEOUT, leader_timeout};
+use crate::audit::reader::barrier::{CONFIRM_TIMEOUT, LEADER_TIMEOUT};
 use crate::audit::reader::messages::{DecryptBodiesRequestV1, DecryptBodiesResponseV1, DecryptedBodyV1};
 use crate::audit::reader::subject_keys::keys_for;
 use crate::audit::reader::{AuditReader, StoredRecord};
@@ -136,7 +136,6 @@ pub async fn decrypt_leading(
     let mut decrypted: Vec<DecryptedBody> = records.iter().map(|(_, stored)| without_body(stored)).collect();
     let encrypted_positions: Vec<usize> =
         (0..records.len()).filter(|position| body::key_ids(records[*position].1).is_some()).collect();
-    let max_wait = leader_timeout();
     let mut remaining = encrypted_positions.as_slice();
     while !remaining.is_empty() {
         let batch = &remaining[..remaining.len().min(REQUEST_BODIES_MAX)];
@@ -147,7 +146,7 @@ pub async fn decrypt_leading(
 
         let indexes: Vec<u64> = batch.iter().map(|position| records[*position].0).collect();
         let request = DecryptBodiesRequestV1 { group: group.0, indexes };
-        let bodies = match read_leader(&reader.replicas, group, &request, max_wait).await {
+        let bodies = match read_leader(&reader.replicas, group, &request, LEADER_TIMEOUT).await {
             Ok(bodies) if !bodies.is_empty() => bodies,
             response => {
                 let no_bodies =

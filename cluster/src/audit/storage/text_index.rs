@@ -354,9 +354,7 @@ impl<'a> Indexer<'a> {
     fn may_retain(&self, drop_criteria: &DropCriteria, leaf: &[u8], stored: &[u8]) -> Result<bool, BoxError> {
         let Some(key_ids) = key_ids(stored) else { return Ok(false) };
         let leaf = LeafV1::decode(leaf)?;
-        let is_bug_injected = probe::planted("erased-words-kept");
-        Ok(is_bug_injected
-            || (drop_criteria.drop_reason(&leaf, Some(key_ids)).is_none() && !self.is_erased(&leaf, key_ids)))
+        Ok(drop_criteria.drop_reason(&leaf, Some(key_ids)).is_none() && !self.is_erased(&leaf, key_ids))
     }
 
     /// Returns `true` if one of the body's keys has been destroyed. A key that is merely absent
@@ -391,7 +389,7 @@ impl<'a> Indexer<'a> {
             };
             index.subjects().into_iter().filter(is_destroyed).collect()
         };
-        if erased_subjects.is_empty() || probe::planted("erased-words-kept") {
+        if erased_subjects.is_empty() {
             return Ok(());
         }
         let removed = index.positions_of_subjects(&erased_subjects)?;

@@ -117,13 +117,15 @@ impl ControlContact {
 
     /// Like [`ControlContact::check`], but uses the shorter [`admission_bound`].
     pub fn check_admission(&self, applied: ControlRevision, now: Duration) -> Result<(), Problem> {
-        check_contact_age(admission_bound(), self.last_valid_contact(applied), now)
+        let result = check_contact_age(admission_bound(), self.last_valid_contact(applied), now);
+        sometimes!(
+            result.is_err() && !self.node.lock().pending.is_empty(),
+            "a node refused a caller while it caught up"
+        );
+        result
     }
 
     fn last_valid_contact(&self, applied: ControlRevision) -> Option<Duration> {
-        if probe::planted("callers-admitted-before-catch-up") {
-            return *self.last_contact.lock();
-        }
         let mut node = self.node.lock();
         node.catch_up(applied);
         node.last_valid_contact
@@ -132,9 +134,6 @@ impl ControlContact {
     /// Like [`ControlContact::check`], but checks the last contact that is valid for a Raft group
     /// that this node leads. `applied` is the control revision that the group has applied.
     pub fn check_group(&self, group: GroupId, applied: ControlRevision, now: Duration) -> Result<(), Problem> {
-        if probe::planted("pre-election-control-contact-used") {
-            return check_contact_age(revocation_bound(), *self.last_contact.lock(), now);
-        }
         let mut histories = self.groups.lock();
         let history = histories.entry(group).or_default();
         history.catch_up(applied);
@@ -146,6 +145,10 @@ impl ControlContact {
         }
 
         let result = check_contact_age(revocation_bound(), history.last_valid_contact, now);
+        sometimes!(
+            result.is_err() && !history.pending.is_empty(),
+            "a leader had to apply control changes before deciding"
+        );
         sometimes!(
             result.is_ok() && self.time_since_contact(now).is_some_and(|elapsed| elapsed >= revocation_bound()),
             "a leader decided beyond the default revocation bound"

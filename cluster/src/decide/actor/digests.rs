@@ -14,7 +14,6 @@ use nethical_protocol::action::identity::{CALL_IDENTITY, CallIdentity};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::fields::JsonFields;
 use nethical_protocol::ids::KeyedId;
-use nethical_protocol::probe;
 use nethical_protocol::request::extract_timestamp_ms;
 
 use crate::control::state::view::Tenant;
@@ -164,11 +163,7 @@ pub fn match_details_digest(tenant: &Tenant, evaluated: &Evaluated<'_>) -> Keyed
 /// Returns the digest that an approval is bound to. It covers the action with its user and session
 /// ([`action_digest`]), and the `match_details` of its escalation ([`match_details_digest`]).
 pub fn approval_digest(tenant: &Tenant, action: &Action, match_details: KeyedId) -> KeyedId {
-    let mut covered = action.clone();
-    if probe::planted("approval-ignores-user") {
-        covered.user.clear();
-    }
-    tenant.keys.content_digest(&[&action_digest(tenant, &covered).0, &match_details.0])
+    tenant.keys.content_digest(&[&action_digest(tenant, action).0, &match_details.0])
 }
 
 #[cfg(test)]

@@ -161,7 +161,7 @@ async fn destroy_retired_keks(erasure: &Erasure, replica: &PartitionReplica) -> 
     };
     // The old keys are needed until the remaining subjects' keys have been rewrapped, and this node
     // may be the one that has to rewrap them.
-    if !may_complete_erasures || probe::planted("retired-kek-kept") {
+    if !may_complete_erasures {
         return Ok(());
     }
     if !text_index::is_purged(&erasure.storage, replica) {
@@ -318,11 +318,7 @@ async fn confirm_destruction(
     let group = replica.group.id();
     let own_node = erasure.options.node;
     let sequence_min = current_kek_sequence(erasure, replica)?;
-    let holders = if probe::planted("erasure-skips-former-replicas") {
-        erasure.topology.desired_nodes(group)
-    } else {
-        key_holders(erasure, group)
-    };
+    let holders = key_holders(erasure, group);
     let queried_nodes: Vec<u64> = holders.iter().map(|node| node.0).collect();
     let leader_has_backup = erasure.replicas.backup.is_configured();
     let request = KekRequestV1::ConfirmDestroyed {
@@ -347,7 +343,13 @@ async fn confirm_destruction(
     let is_self_pending = !still_stored.is_empty()
         || !text_index::is_purged(&erasure.storage, replica)
         || !has_queried_all_holders(erasure, group, &queried_nodes);
-    awaiting.extend((is_self_pending && !probe::planted("retired-kek-kept")).then_some(own_node));
+    if is_self_pending {
+        awaiting.push(own_node);
+    }
+    sometimes!(
+        awaiting.iter().any(|node| !erasure.topology.desired_nodes(group).contains(node)),
+        "an erasure waited for a former replica"
+    );
 
     let is_gone_from_backup = erasure.replicas.backup.has_deleted_keks(group, &retired);
     let is_complete = (awaiting.is_empty() && is_gone_from_backup) || probe::planted("erasure-completes-early");
@@ -366,11 +368,10 @@ async fn confirm_destruction(
 /// partition's keys from this node. `queried_nodes` lists the queried nodes. A leader with an outdated
 /// topology could miss a node that has just received a key.
 fn has_queried_all_holders(erasure: &Erasure, group: GroupId, queried_nodes: &[u64]) -> bool {
-    if probe::planted("erasure-trusts-stale-topology") {
-        return true;
-    }
-    let is_queried = |node: &NodeId| queried_nodes.contains(&node.0) || probe::planted("erasure-skips-former-replicas");
-    erasure.topology.is_current() && key_holders(erasure, group).iter().all(is_queried)
+    let is_queried = |node: &NodeId| queried_nodes.contains(&node.0);
+    let is_complete = erasure.topology.is_current() && key_holders(erasure, group).iter().all(is_queried);
+    sometimes!(!is_complete, "an erasure waited for the leader's topology");
+    is_complete
 }
 
 /// Returns the nodes that may have keys of the partition. A forgotten node stays in the placement
@@ -441,9 +442,6 @@ async fn respond(
             // without a replica of the partition destroys nothing.
             if let Some(replica) = erasure.replicas.partition(group) {
                 destroy_retired_keks(erasure, &replica).await.map_err(|problem| problem.detail)?;
-            }
-            if probe::planted("retired-kek-kept") {
-                return Ok(KekResponseV1::StillStored(Vec::new()));
             }
             if may_index_erased_text(erasure, group, &retired) {
                 return Err(

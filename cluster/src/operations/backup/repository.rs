@@ -36,7 +36,7 @@ use nethical_audit::tree::Hash;
 use nethical_audit_store::host::RawRecord;
 use nethical_env::{BackupStores, BlockingPool, Env, Fault, ObjectError, ObjectStorage, Scope};
 use nethical_protocol::ids::{ControlRevision, GroupId};
-use nethical_protocol::probe;
+use nethical_protocol::sometimes;
 use nethical_protocol::topology::Topology;
 use nethical_protocol::version::ClusterVersion;
 use nethical_raft::group::RESTORED_POSITION;
@@ -581,9 +581,7 @@ impl Repository {
             return Ok(self.group_in(&self.stores.main, group, MASTER));
         };
         let key_name = topology.backup_key_name(&home.name);
-        if probe::planted("home-store-ignored") {
-            return Ok(self.group_in(&self.stores.main, group, &key_name));
-        }
+        sometimes!(self.stores.homes.contains_key(&home.name), "a home's own object store was used");
         let main = home.allows(&self.location.region).then_some(&self.stores.main);
         let store = self.stores.homes.get(&home.name).or(main).ok_or_else(|| {
             let name = &home.name;

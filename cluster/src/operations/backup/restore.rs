@@ -26,7 +26,6 @@ use nethical_protocol::api::LostRecords;
 use nethical_protocol::control::{HoldScope, LimitKind, LimitSpec};
 use nethical_protocol::ids::{GroupId, LogId};
 use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
-use nethical_protocol::probe;
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::Topology;
 use nethical_protocol::topology::restore::Restore;
@@ -290,8 +289,7 @@ impl OfflineBackup {
             if rewound_from_ns.is_some() {
                 machine.lock().ledger.rewind(now_ns - 1);
             }
-            let starts_era = head.is_some() && !probe::planted("era-not-incremented");
-            let opened = if starts_era { machine.lock().open_era(era, now_ns)? } else { EraOpened::default() };
+            let opened = if head.is_some() { machine.lock().open_era(era, now_ns)? } else { EraOpened::default() };
             let no_store = |reason| {
                 other_error(format!(
                     "{reason}. Set an object store for this home in the old cluster's config.toml files"

@@ -74,9 +74,8 @@ pub(super) async fn run_startup_check(
     };
     state.set_backup_check(backup.group, check);
     let newest = compared?;
-    if !probe::planted("rollback-checked-per-group")
-        && let Some(reason) = await_other_groups(context).await
-    {
+    if let Some(reason) = await_other_groups(context).await {
+        sometimes!(true, "another group's rollback failed a partition's startup check");
         state.set_backup_check(backup.group, BackupCheck::Pending(reason.clone()));
         return Err(BackupError::Other(reason));
     }

@@ -20,8 +20,8 @@ use nethical_audit_store::AuditStore;
 use nethical_audit_store::backup::{ClosedFile, RestoredLog};
 use nethical_env::{BlockingPool, Clock, Fault, run_blocking};
 use nethical_protocol::ids::{ControlRevision, GroupId};
+use nethical_protocol::sometimes;
 use nethical_protocol::version::VersionRange;
-use nethical_protocol::{probe, sometimes};
 use nethical_raft::machine::{Machine, SnapshotEncoder};
 
 use crate::control::state::ControlMachine;
@@ -239,7 +239,7 @@ impl ReplicaState {
                 (None, _) if in_manifest.is_some_and(|in_manifest| in_manifest.file.is_some() || stored.is_none()) => {
                     continue;
                 }
-                (None, Some((rank, file))) if !probe::planted("offloaded-segment-lookup-skipped") => {
+                (None, Some((rank, file))) => {
                     sometimes!(true, "a segment that is in no manifest was found in the backup");
                     (Some(file.clone()), *rank, warm.filter(|_| *rank > 0))
                 }

@@ -221,8 +221,9 @@ impl Writer<'_> {
     fn has_repaired_segment(&self) -> bool {
         let mut missing = self.manifest.segments.iter().filter(|(_, segment)| segment.file.is_none()).peekable();
         let intact = if missing.peek().is_some() { self.context.source.store.intact_segments() } else { Vec::new() };
-        missing.any(|(first, segment)| intact.contains(&(*first, segment.next)))
-            && !probe::planted("repaired-segment-not-backed-up")
+        let is_repaired = missing.any(|(first, segment)| intact.contains(&(*first, segment.next)));
+        sometimes!(is_repaired, "a segment that the backup lacked was repaired");
+        is_repaired
     }
 
     /// Runs one backup round: uploads the new data, writes a head, and deletes objects that are no
@@ -505,7 +506,7 @@ impl Writer<'_> {
         // Deleting is safe only if leadership is confirmed after the listings; see the module documentation.
         self.context.confirm_leadership().await?;
         rollback_check::check_catalog(self.context).await?;
-        for kek_id in obsolete_keks.into_iter().filter(|_| !probe::planted("erased-kek-kept-in-backup")) {
+        for kek_id in obsolete_keks {
             sometimes!(true, "a key-encryption key was removed from the backup");
             self.backup.remove_kek(kek_id).await?;
         }

@@ -12,8 +12,8 @@ use futures::future::join_all;
 
 use nethical_protocol::api::Confirmed;
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::probe;
 use nethical_protocol::time::rfc3339;
+use nethical_protocol::{probe, sometimes};
 
 use crate::operations::membership::Membership;
 use crate::operations::membership::messages::{
@@ -150,9 +150,10 @@ impl Membership {
     /// Fails if this node reaches its peers, but they cannot connect to it.
     pub(super) fn check_inbound(&self) -> Result<String, String> {
         let is_blocked = self.rpc.peers.lock().is_inbound_blocked(self.env.clock.now());
-        if !is_blocked || probe::planted("blocked-inbound-not-detected") {
+        if !is_blocked {
             return Ok("no problem detected".to_owned());
         }
+        sometimes!(true, "a node detected that its peers cannot connect to it");
         let address = &self.options.addresses.peer;
         Err(format!(
             "this node reaches other nodes, but they cannot connect to it at {address}: check that this is its \

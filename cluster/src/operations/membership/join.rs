@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use nethical_env::timeout;
 use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
-use nethical_protocol::probe;
+use nethical_protocol::sometimes;
 use nethical_raft::group::Progress;
 use nethical_raft::repair::Salvage;
 
@@ -93,9 +93,10 @@ impl PeerPollRequestV1 {
             // bootstrapped. Otherwise, a node that lost its disk would treat the group as new and
             // reuse its original replica id.
             let has_moved = membership.topology.latest().placement(group).is_some_and(|placement| placement.moves > 0);
+            sometimes!(has_history, "a node was polled before its replica had started");
             return PeerPollResponseV1 {
                 is_bootstrap_ready,
-                is_bootstrapped: (has_history && !probe::planted("starting-peer-reports-no-group")) || has_moved,
+                is_bootstrapped: has_history || has_moved,
                 ..PeerPollResponseV1::default()
             };
         };
@@ -121,8 +122,7 @@ impl BootstrappedRequestV1 {
         timeout(&*membership.env.clock, CONFIRM_TIMEOUT, control.group.confirm_leadership()).await?.ok()?;
         let machine = control.machine.lock();
         let epoch = machine.state.topology().map_or(0, |topology| topology.epoch);
-        let is_recorded = machine.bootstrapped.contains(&self.group);
-        let is_bootstrapped = is_recorded && !probe::planted("starting-peer-reports-no-group");
+        let is_bootstrapped = machine.bootstrapped.contains(&self.group);
         Some(BootstrappedResponseV1 { is_bootstrapped, epoch })
     }
 }
@@ -167,9 +167,7 @@ impl Membership {
     /// Describes what the local replica of `group` must still fetch before it can become a voter:
     /// the audit trail or the key-encryption key. Returns `None` if it has both.
     pub fn missing_for_promotion(&self, group: GroupId) -> Option<String> {
-        let gap = self.replicas.audit_store(group).and_then(|store| {
-            if probe::planted("promotion-before-audit-sync") { store.gap() } else { store.durable_gap() }
-        });
+        let gap = self.replicas.audit_store(group).and_then(|store| store.durable_gap());
         if let Some((stored, expected)) = gap {
             return Some(format!("has fetched {stored} of {expected} audit records"));
         }

@@ -11,8 +11,8 @@ use std::time::Duration;
 use nethical_env::timeout;
 use nethical_protocol::control::Author;
 use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::sometimes;
 use nethical_protocol::topology::{Change, MemberState, Topology};
-use nethical_protocol::{probe, sometimes};
 
 use crate::control::state::ControlCommandV1;
 use crate::control::state::topology::TopologyChangeV1;
@@ -101,7 +101,7 @@ impl PendingBootstraps {
         let limit = BOOTSTRAP_TIMEOUT * 2_u32.pow(self.timeouts.min(6));
         let (&group, _) = self.since.iter().find(|(_, since)| **since + limit <= now)?;
         self.timeouts = self.timeouts.saturating_add(1);
-        Some(group).filter(|_| !probe::planted("blocked-bootstrap-is-kept"))
+        Some(group)
     }
 }
 

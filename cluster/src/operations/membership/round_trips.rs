@@ -12,7 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use nethical_protocol::ids::NodeId;
-use nethical_protocol::probe;
+use nethical_protocol::sometimes;
 use nethical_protocol::topology::Topology;
 
 /// Number of recent samples that are kept per peer. They cover about one minute.
@@ -64,8 +64,10 @@ impl RoundTripMonitor {
         let by_peer = self.0.lock();
         let has_persisted = |region: &str| {
             let mut members = topology.active_members().filter(|member| member.region == region);
-            members.any(|member| by_peer.get(&member.node).is_some_and(|samples| samples.len() == SAMPLES_MAX))
-                || probe::planted("brief-congestion-recorded")
+            let has_persisted =
+                members.any(|member| by_peer.get(&member.node).is_some_and(|samples| samples.len() == SAMPLES_MAX));
+            sometimes!(!has_persisted, "a longer round trip was ignored until it persists");
+            has_persisted
         };
         measured.retain(|region, ms| match topology.round_trip_ms(topology.region(local_node), region) {
             None => true,

@@ -67,7 +67,10 @@ async fn reconcile(membership: &Arc<Membership>, group: &Group) -> Result<(), Fa
         let ready = membership.ready_learners.valid_reports(id, progress, group.log().purged_index());
         target_voters(placement, progress, &ready, group.log().last_index())
     };
-    let Some(voters) = desired_voters(&progress) else { return Ok(()) };
+    let Some(voters) = desired_voters(&progress) else {
+        sometimes!(true, "a change of voters waited for a new replica");
+        return Ok(());
+    };
     let current_voters: BTreeSet<u64> = progress.voters_by_replica.keys().copied().collect();
     if voters != current_voters || progress.is_joint {
         if !progress.is_joint && !has_majority(&voters, &progress, &reachable_nodes(membership)) {
@@ -87,17 +90,15 @@ async fn reconcile(membership: &Arc<Membership>, group: &Group) -> Result<(), Fa
         // snapshot. A newer leader could have sent it a snapshot without this node's knowledge. To
         // rule that out, confirm with a quorum that this node is still the leader (Raft's
         // ReadIndex). Then check the learners' reports again.
-        let is_unchecked =
-            probe::planted("promotion-without-raft-log") || probe::planted("promotion-without-read-index");
-        if !voters.is_subset(&current_voters) && !is_unchecked {
+        if !voters.is_subset(&current_voters) {
             // Do not add a timeout that is shorter than `CHANGE_TIMEOUT`. The confirmation can be
             // queued behind a heartbeat, and then takes two round trips.
-            let is_leader = if probe::planted("promotion-timeout-too-short") {
-                membership.replicas.confirm_leadership(id).await
-            } else {
-                group.confirm_leadership().await.is_ok()
-            };
-            if !is_leader || desired_voters(&group.progress()).as_ref() != Some(&voters) {
+            if group.confirm_leadership().await.is_err() {
+                sometimes!(true, "a deposed leader did not promote a learner");
+                return Ok(());
+            }
+            if desired_voters(&group.progress()).as_ref() != Some(&voters) {
+                sometimes!(true, "a learner was no longer ready for promotion");
                 return Ok(());
             }
         }
@@ -167,9 +168,7 @@ fn target_voters(
         |replica: &u64| progress.matched.get(replica).is_some_and(|index| index + LAG_ENTRIES_MAX >= last_index);
     let may_vote = |replica: &u64| {
         let is_promotable = ready.contains(replica) && is_caught_up(replica);
-        progress.voters_by_replica.contains_key(replica)
-            || is_promotable
-            || probe::planted("promotion-without-raft-log")
+        progress.voters_by_replica.contains_key(replica) || is_promotable
     };
     let on_node = |node: &NodeId| {
         let incarnations =

@@ -12,7 +12,6 @@ use nethical_audit::note::Note;
 use nethical_audit_store::checkpoint::{PublicKey, PublishedCheckpoint};
 use nethical_protocol::ids::{ControlRevision, GroupId, LogId, NodeId};
 use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
-use nethical_protocol::probe;
 use nethical_protocol::topology::Topology;
 
 use crate::control::state::contact::{admission_bound, revocation_bound};
@@ -181,8 +180,7 @@ impl PartitionProgress {
                 topology.removed_partition(group).into_iter().flat_map(|lost| lost.storing_nodes.iter().copied());
             // The topology does not record which partitions a forgotten node stored.
             let possible_leaders = holders.chain(survivors).chain(topology.forgotten_with_extension());
-            let extension = topology.revocation_extension(possible_leaders);
-            revocation_bound() + if probe::planted("revocation-extension-ignored") { Duration::ZERO } else { extension }
+            revocation_bound() + topology.revocation_extension(possible_leaders)
         };
         let awaited =
             partitions.filter(|group| reports.is_awaited(report(group).as_ref(), revision, bound(*group), now));

@@ -23,7 +23,6 @@ use nethical_audit::keys::keyring::FIRST_KEY_ID;
 use nethical_audit::keys::shared::{KeyRecord, MASTER};
 use nethical_audit::keys::{KEY_BYTES, TenantKeys, decrypt_secret, encrypt_secret, wrapped_key_id};
 use nethical_env::{ObjectStorage, run_blocking};
-use nethical_protocol::probe;
 
 use super::{BackupError, BackupResult, Directory, GroupBackup, OBJECT_BYTES_MAX, Repository, to_backup_error};
 use crate::runtime::live_keyring::LiveKeyring;
@@ -98,9 +97,6 @@ impl Directory {
     }
 
     async fn put_key_record(&self, record: &KeyRecord) -> BackupResult<()> {
-        if probe::planted("key-record-not-backed-up") {
-            return Ok(());
-        }
         let path = format!("{}/{RECOVERY_DIR}/{:08x}", self.keys.root_path, record.active_id());
         self.put_encrypted(&*self.keys.main, path, FIRST_KEY_ID, record.to_bytes()).await
     }
