@@ -274,13 +274,14 @@ impl Ledger {
             }
             HeaderV1::RecordReveal(reveal) => self.record_reveal(reveal),
         };
-        let leaf_index = outcome.adds_leaf().then(|| {
-            let leaf_index = self.next_leaf;
-            self.next_leaf += 1;
-            self.record_request(&command.header, leaf_index);
-            leaf_index
-        });
-        Applied { outcome, leaf_index }
+        if !outcome.adds_leaf() {
+            return Applied { outcome, leaf_index: None };
+        }
+
+        let leaf_index = self.next_leaf;
+        self.next_leaf += 1;
+        self.record_request(&command.header, leaf_index);
+        Applied { outcome, leaf_index: Some(leaf_index) }
     }
 
     /// Records the request id of an executed command for deduplication, if the command has an id.
@@ -396,10 +397,12 @@ impl Ledger {
     }
 
     /// Fills in the `reserved` field of each counter.
-    fn with_reserved(&self, counters: Vec<LimitUsageV1>) -> Vec<LimitUsageV1> {
+    fn with_reserved(&self, mut counters: Vec<LimitUsageV1>) -> Vec<LimitUsageV1> {
         let reserved_units = self.reserved();
-        let reserved = |usage: &LimitUsageV1| reserved_units.get(&(usage.limit, usage.key)).copied().unwrap_or(0);
-        counters.into_iter().map(|usage| LimitUsageV1 { reserved: reserved(&usage), ..usage }).collect()
+        for usage in &mut counters {
+            usage.reserved = reserved_units.get(&(usage.limit, usage.key)).copied().unwrap_or(0);
+        }
+        counters
     }
 
     /// Returns the total usage of a shared limit's counter across all partitions, or `None` if the

@@ -31,7 +31,7 @@ impl Ledger {
                     self.quota.limits.get_version(key.limit, key.created_rev).filter(|limit| !limit.is_leased)?;
                 let is_used = limit.meter(self.now_ns).used(Some(bucket), self.now_ns) != 0;
                 let agent = if key.agent.is_none() { limit.definition.agent } else { key.agent };
-                is_used.then_some(AgentKey { slot: key.slot, tenant, agent })
+                if is_used { Some(AgentKey { slot: key.slot, tenant, agent }) } else { None }
             });
         let with_requests =
             self.dedup.slots_of_tenant(tenant).map(|slot| AgentKey { slot, tenant, agent: KeyedId::NONE });

@@ -91,6 +91,9 @@ fn is_effective(charge: &ChargeV1, limits: &[ChargedLimitV1]) -> bool {
         // Without a budget, only a backdated adjustment has an effect: it corrects the statistics.
         return charge.effective_ns.is_some() && !charge.amounts.is_empty();
     }
-    let is_valid = |limit: &ChargedLimitV1| matches!(limit.effect, ChargeEffect::Applied | ChargeEffect::EarlierWindow);
-    limits.iter().all(|limit| limits.iter().any(|other| other.unit == limit.unit && is_valid(other)))
+    limits.iter().all(|limit| limits.iter().any(|other| other.unit == limit.unit && has_valid_effect(other)))
+}
+
+fn has_valid_effect(limit: &ChargedLimitV1) -> bool {
+    matches!(limit.effect, ChargeEffect::Applied | ChargeEffect::EarlierWindow)
 }

@@ -96,7 +96,9 @@ impl Ledger {
             ControlUpdate::Erase { tenant, subject } => self.erase_subject(*tenant, *subject, revision),
             ControlUpdate::TenantDeleted(tenant) => self.delete_tenant(revision, *tenant),
             ControlUpdate::TenantErased { tenant, agents } => {
-                agents.iter().for_each(|agent| self.erase_subject(*tenant, *agent, revision));
+                for agent in agents {
+                    self.erase_subject(*tenant, *agent, revision);
+                }
             }
             ControlUpdate::TenantPolicy(_) => self.patterns_rev = revision,
             ControlUpdate::Channel(id) => self.deliveries.create_cursor(*id, self.next_leaf),

@@ -141,8 +141,12 @@ impl Ledger {
         let previous_hold = previous.and_then(|previous| previous.hold);
         if previous_hold != agent.hold {
             sometimes!(agent.hold.is_some(), "an agent was quarantined by a rule");
-            previous_hold.into_iter().for_each(|hold| self.cancel_timer(hold.until_ns, Timer::Agent(key)));
-            agent.hold.into_iter().for_each(|hold| self.set_timer(hold.until_ns, Timer::Agent(key)));
+            if let Some(hold) = previous_hold {
+                self.cancel_timer(hold.until_ns, Timer::Agent(key));
+            }
+            if let Some(hold) = agent.hold {
+                self.set_timer(hold.until_ns, Timer::Agent(key));
+            }
         }
     }
 

@@ -23,7 +23,10 @@ impl Ledger {
     /// Checks that the stored keys can decrypt the decision's body. If they cannot, the command is
     /// stale and the proposer must encrypt the body again.
     pub(super) fn check_keys(&self, decide: &DecideV1) -> Result<(), Stale> {
-        keys_of(&decide.actor, decide.encryption.as_ref()).try_for_each(|(id, key_use)| self.check_key(&id, key_use))
+        for (id, key_use) in keys_of(&decide.actor, decide.encryption.as_ref()) {
+            self.check_key(&id, key_use)?;
+        }
+        Ok(())
     }
 
     fn check_key(&self, id: &SubjectId, key_use: &KeyUseV1) -> Result<(), Stale> {
@@ -35,14 +38,19 @@ impl Ledger {
     }
 
     pub(super) fn record_key_uses(&mut self, decide: &DecideV1) {
-        keys_of(&decide.actor, decide.encryption.as_ref())
-            .for_each(|(id, key_use)| self.subjects.record_key_use(id, key_use));
+        for (id, key_use) in keys_of(&decide.actor, decide.encryption.as_ref()) {
+            self.subjects.record_key_use(id, key_use);
+        }
     }
 
     /// Checks the keys of a body's agent and person, and stores the new ones if all are current.
     pub(super) fn use_keys(&mut self, actor: &ActorKeys, encryption: Option<&BodyEncryptionV1>) -> Result<(), Stale> {
-        keys_of(actor, encryption).try_for_each(|(id, key_use)| self.check_key(&id, key_use))?;
-        keys_of(actor, encryption).for_each(|(id, key_use)| self.subjects.record_key_use(id, key_use));
+        for (id, key_use) in keys_of(actor, encryption) {
+            self.check_key(&id, key_use)?;
+        }
+        for (id, key_use) in keys_of(actor, encryption) {
+            self.subjects.record_key_use(id, key_use);
+        }
         Ok(())
     }
 

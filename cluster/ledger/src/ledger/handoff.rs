@@ -145,7 +145,9 @@ impl Ledger {
         ownership.predecessors.sort_unstable();
         ownership.predecessors.dedup();
         ownership.foreign_slots.retain(|slot| slots.binary_search(slot).is_err());
-        ownership.arrivals_ns.extend((!slots.is_empty()).then_some(self.now_ns));
+        if !slots.is_empty() {
+            ownership.arrivals_ns.push(self.now_ns);
+        }
         ownership.expected = None;
         ownership.adopted = Some((id, slots));
         self.staged = Vec::new();

@@ -85,7 +85,11 @@ impl Ledger {
         authority: HoldAuthority,
     ) -> AgentHold {
         let is_constrained = self.releases.get(key).is_some_and(|release| release.constrains(authority));
-        let Some(old) = old.filter(|_| is_constrained) else { return new };
+        if !is_constrained {
+            return new;
+        }
+        let Some(old) = old else { return new };
+
         let blocks = new.effect == HoldEffect::Block || old.effect == HoldEffect::Block;
         let is_permanent = new.until_ns == 0 || old.until_ns == 0;
         AgentHold {

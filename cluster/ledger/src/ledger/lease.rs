@@ -66,8 +66,11 @@ impl Ledger {
     /// critical actions, so that the part of a limit that only critical actions may use is never
     /// leased in advance.
     fn target_lease_size(&self, lease: &LeaseKey, is_critical: bool, now_ns: u64) -> u64 {
-        let limit = self.limit_of_lease(lease, now_ns).filter(|_| !is_critical);
-        limit.map_or(0, |limit| self.quota.leases.recent_use(lease).target_size(limit.meter(now_ns), now_ns))
+        if is_critical {
+            return 0;
+        }
+        let Some(limit) = self.limit_of_lease(lease, now_ns) else { return 0 };
+        self.quota.leases.recent_use(lease).target_size(limit.meter(now_ns), now_ns)
     }
 
     /// Builds a request for no units. It only reports the lease's counters to the parent and
@@ -106,8 +109,10 @@ impl Ledger {
         // An enforced limit without debt is only renewed, because actions request missing units.
         let has_enough = share.balance(now_ns) > 0 && !share.is_parent_exhausted(is_critical, now_ns);
         if debt == 0 && (has_enough || limit.definition.mode.is_enforce()) {
-            let renewal = self.renewal_request(lease, now_ns).filter(|_| !is_critical);
-            return renewal.or(share.is_usage_stale(now_ns).then_some(demand));
+            if !is_critical && let Some(renewal) = self.renewal_request(lease, now_ns) {
+                return Some(renewal);
+            }
+            return if share.is_usage_stale(now_ns) { Some(demand) } else { None };
         }
 
         let waiting_units = debt.saturating_add(1);
@@ -125,8 +130,12 @@ impl Ledger {
     pub fn is_return_due(&self, lease: &LeaseKey, now_ns: u64) -> bool {
         let share = self.quota.leases.share(lease);
         let now_ns = now_ns.max(self.now_ns);
-        let is_renewed = |limit: &Limit| limit.definition.mode.is_enforce() && share.recent_use.is_active(now_ns);
-        share.is_expiring(now_ns) && self.limit_of_lease(lease, now_ns).is_some_and(|limit| !is_renewed(limit))
+        if !share.is_expiring(now_ns) {
+            return false;
+        }
+        let Some(limit) = self.limit_of_lease(lease, now_ns) else { return false };
+        let is_renewed = limit.definition.mode.is_enforce() && share.recent_use.is_active(now_ns);
+        !is_renewed
     }
 
     /// Returns a request for every lease that is due for renewal or return at the leader's time
@@ -140,7 +149,8 @@ impl Ledger {
             let limit = if is_active { self.quota.limits.get_version(lease.limit, lease.created_rev) } else { None };
             let in_use = limit.map(|limit| limit.meter(now_ns).leases_in_use(*lease, now_ns));
             let renewals = in_use.into_iter().flatten().filter_map(move |lease| self.renewal_request(lease, now_ns));
-            renewals.chain(should_return.then(|| self.report_request(*lease, false)))
+            let report = if should_return { Some(self.report_request(*lease, false)) } else { None };
+            renewals.chain(report)
         })
     }
 
@@ -210,6 +220,6 @@ impl Ledger {
             0 => lease.window_ns == 0,
             _ => !meter.is_past(lease.window_ns, now_ns) && !meter.is_past(local_window_ns, lease.window_ns),
         };
-        is_near.then_some(limit)
+        if is_near { Some(limit) } else { None }
     }
 }

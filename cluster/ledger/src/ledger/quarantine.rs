@@ -106,7 +106,10 @@ impl Ledger {
             // Terminating a user or session is a permanent hold without a rule, which replaces any
             // rule's hold. An agent needs none, because its status changes instead.
             let is_new = offender.as_ref()?.hold.is_none_or(|hold| hold.rule.is_some());
-            return is_new.then_some(AutomaticHold { hold: permanent, reason: ReasonV1::OffenderHoldPlaced(None) });
+            if !is_new {
+                return None;
+            }
+            return Some(AutomaticHold { hold: permanent, reason: ReasonV1::OffenderHoldPlaced(None) });
         }
         if agent.status == AgentStatus::Terminated {
             return None;

@@ -155,16 +155,15 @@ impl Ledger {
         settle: &SettleV1,
     ) -> SettledV1 {
         let now_ns = self.now_ns;
-        let settle_units = |reserved: &ReservedUnits| {
-            self.quota.settle_reserved_units(
-                reserved,
-                reservation.charged(reserved.unit, reserved.amount),
-                settle.used(reserved.unit, reserved.amount),
-                reservation.at_ns,
-                now_ns,
-            )
-        };
-        let quota = reservation.reserved_units.iter().filter_map(settle_units).collect();
+        let mut quota = Vec::new();
+        for reserved in &reservation.reserved_units {
+            let charged = reservation.charged(reserved.unit, reserved.amount);
+            let used = settle.used(reserved.unit, reserved.amount);
+            if let Some(settled) = self.quota.settle_reserved_units(reserved, charged, used, reservation.at_ns, now_ns)
+            {
+                quota.push(settled);
+            }
+        }
 
         // Each cost is `(unit, charged so far, used)`, and the list is sorted by unit.
         let mut costs: Vec<(KeyedId, u64, u64)> = reservation

@@ -18,7 +18,7 @@ use nethical_protocol::settings::quarantine::HoldEffect;
 use nethical_protocol::sometimes;
 
 use super::Ledger;
-use crate::agent::{AgentEntry, AgentHold, AgentKey};
+use crate::agent::AgentHold;
 use crate::command::{CountersV1, HoldCommandV1, LeaseKey, RequestKey};
 use crate::dedup::Dedup;
 use crate::hold::verdict_of;
@@ -87,9 +87,10 @@ impl Ledger {
     /// `newest`, the latest state of any partition. A termination becomes a permanent hold with the
     /// same approvers. The commands have no body, and `body_commitment` must commit to that.
     pub fn missing_holds(&self, newest: &Self, body_commitment: [u8; 32]) -> Vec<HoldCommandV1> {
-        let hold_command_for = |(key, agent): (&AgentKey, &AgentEntry)| {
+        let mut commands = Vec::new();
+        for (key, agent) in newest.agents.iter() {
             if agent.status == AgentStatus::Active || !self.owns(key.slot) || !self.tenants.contains_key(&key.tenant) {
-                return None;
+                continue;
             }
             let until_ns = agent.hold.map_or(0, |hold| hold.until_ns);
             let restored = self.agents.get(key).copied().unwrap_or_default();
@@ -99,11 +100,11 @@ impl Ledger {
             };
             let is_expired = until_ns != 0 && until_ns <= self.now_ns;
             if is_covered || is_expired {
-                return None;
+                continue;
             }
 
             let release = newest.releases.get(key).cloned().unwrap_or_default();
-            Some(HoldCommandV1 {
+            commands.push(HoldCommandV1 {
                 request: RequestKey { id: KeyedId::NONE, content: [0; 8], issued_at_ms: 0, client_chosen: false },
                 actor: *key,
                 effect: agent.hold.map_or(HoldEffect::Block, |hold| hold.effect),
@@ -115,9 +116,10 @@ impl Ledger {
                 authority: HoldAuthority { is_cluster_wide: release.is_cluster_wide, ..HoldAuthority::default() },
                 control_rev: self.control_rev,
                 encryption: None,
-            })
-        };
-        newest.agents.iter().filter_map(hold_command_for).collect()
+            });
+        }
+
+        commands
     }
 
     /// Places the automatic holds on users and sessions that are active in `newest`, the latest state
@@ -128,7 +130,6 @@ impl Ledger {
         // The audit records of these holds are discarded, so each gets an unused placeholder index.
         let used_indexes = self.offenders().filter_map(|(_, offender)| offender.hold).map(|hold| hold.leaf_index);
         let mut leaf_index = used_indexes.fold(DISCARDED_LEAF_INDEX_MIN, u64::max);
-        let expiry_ns = |hold: AgentHold| if hold.until_ns == 0 { u64::MAX } else { hold.until_ns };
 
         for (requester, latest) in newest.offenders() {
             let Some(hold) = latest.hold_at(now_ns) else { continue };
@@ -151,8 +152,16 @@ impl Ledger {
     /// Returns the kind of a lease's limit, or `None` if the limit is unknown or refills over time.
     pub(super) fn non_refilling_kind(&self, lease: &LeaseKey) -> Option<LimitKind> {
         let limit = self.quota.limits.get_version(lease.limit, lease.created_rev)?;
-        (!limit.meter(self.now_ns).is_refilling()).then_some(limit.definition.kind)
+        if limit.meter(self.now_ns).is_refilling() {
+            return None;
+        }
+        Some(limit.definition.kind)
     }
+}
+
+/// Returns the time at which a hold expires, or `u64::MAX` if it is permanent.
+fn expiry_ns(hold: AgentHold) -> u64 {
+    if hold.until_ns == 0 { u64::MAX } else { hold.until_ns }
 }
 
 /// Makes parent and child partitions agree on all leases.
@@ -224,7 +233,9 @@ pub fn reconcile_slots(
     // Complete or roll back the handoffs that were in progress.
     for (group, ledger) in ledgers.iter_mut() {
         if let Some((_, slots)) = ledger.ownership.adopted.as_ref().filter(|(id, _)| *id >= handoffs_finished_below) {
-            slots.iter().for_each(|slot| table[usize::from(slot.0)] = *group);
+            for slot in slots {
+                table[usize::from(slot.0)] = *group;
+            }
         }
         ledger.absorb_released();
         // The frozen state has missed the removal of all targets at the start of the era.

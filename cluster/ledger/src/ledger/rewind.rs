@@ -19,19 +19,20 @@ impl Ledger {
         if self.now_ns <= now_ns {
             return;
         }
-        let clamp = |at_ns: &mut u64| *at_ns = now_ns.min(*at_ns);
         self.retention.rewind(self.tenants.keys().copied(), self.now_ns, now_ns);
         for agent in self.agents.values_mut().filter(|agent| agent.last_ns.max(agent.overall_risk.at_ns) > now_ns) {
             // Reset the behaviour profile and the quarantine counters, because both count events in
             // time windows.
-            (agent.behaviour, agent.quarantine_counters) = Default::default();
-            [&mut agent.first_ns, &mut agent.last_ns].into_iter().for_each(clamp);
+            agent.behaviour = Default::default();
+            agent.quarantine_counters = Default::default();
+            agent.first_ns = agent.first_ns.min(now_ns);
+            agent.last_ns = agent.last_ns.min(now_ns);
             agent.risk.rewind(now_ns);
             agent.overall_risk.rewind(now_ns);
         }
         for bucket in self.quota.buckets.values_mut() {
             match bucket {
-                Bucket::Rate { at_ns, .. } | Bucket::Budget { at_ns, .. } => clamp(at_ns),
+                Bucket::Rate { at_ns, .. } | Bucket::Budget { at_ns, .. } => *at_ns = now_ns.min(*at_ns),
                 Bucket::Rolling(cells) => cells.rewind(now_ns),
                 Bucket::Lifetime { .. } | Bucket::Concurrency { .. } => {}
             }
@@ -40,13 +41,16 @@ impl Ledger {
         let reservation_keys: Vec<_> = self.reservations.iter().map(|(key, _)| *key).collect();
         for key in reservation_keys {
             let Some(mut reservation) = self.reservations.take(&key) else { continue };
-            [&mut reservation.at_ns, &mut reservation.until_ns].into_iter().for_each(clamp);
+            reservation.at_ns = reservation.at_ns.min(now_ns);
+            reservation.until_ns = reservation.until_ns.min(now_ns);
             self.reservations.insert(key, reservation);
         }
         self.approvals.rewind(now_ns);
         self.sessions.rewind(now_ns);
         self.offenders.rewind(now_ns);
-        self.ownership.arrivals_ns.iter_mut().for_each(clamp);
+        for at_ns in &mut self.ownership.arrivals_ns {
+            *at_ns = now_ns.min(*at_ns);
+        }
         self.rewind_released(now_ns);
         self.now_ns = now_ns;
         self.rebuild_timers();

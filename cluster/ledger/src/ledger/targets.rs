@@ -24,8 +24,7 @@ impl Ledger {
     /// Returns `true` if approved targets cover every cause of an action's escalation.
     pub(super) fn has_approved_targets(&self, decide: &DecideV1, now_ns: u64) -> bool {
         let Some(targets) = decide.review.targets.as_deref() else { return false };
-        let is_approved = |id: &KeyedId| self.targets.approved.get(*id, now_ns).is_some();
-        !targets.ids.is_empty() && targets.ids.iter().all(is_approved)
+        !targets.ids.is_empty() && targets.ids.iter().all(|id| self.targets.approved.get(*id, now_ns).is_some())
     }
 
     /// Approves or revokes targets. Either change also removes any proposals of them.
@@ -37,8 +36,8 @@ impl Ledger {
         if !self.tenants.contains_key(&command.actor.tenant) {
             return OutcomeV1::UnknownTenant;
         }
-        let is_absent = |id: &KeyedId| self.targets.get(*id, self.now_ns).is_none();
-        let is_already_revoked = command.change == TargetChangeV1::Revoke && ids.iter().all(is_absent);
+        let is_already_revoked = command.change == TargetChangeV1::Revoke
+            && ids.iter().all(|id| self.targets.get(*id, self.now_ns).is_none());
         if is_already_revoked || !(1..=TARGETS_PER_ACTION_MAX).contains(&ids.len()) {
             return OutcomeV1::NoEffect;
         }
@@ -46,7 +45,9 @@ impl Ledger {
             return OutcomeV1::Stale(stale);
         }
 
-        ids.iter().for_each(|id| self.targets.proposed.remove(*id));
+        for id in ids {
+            self.targets.proposed.remove(*id);
+        }
         let until_ns = match command.change {
             TargetChangeV1::Approve { ttl_s, author } => self.approve_targets(command, ttl_s, author),
             TargetChangeV1::Revoke => {

@@ -208,7 +208,7 @@ impl Ledger {
             });
         }
         let verdict = most_severe_verdict(&results);
-        let review_reason = review_reason.filter(|_| review.is_reported(verdict));
+        let review_reason = if review.is_reported(verdict) { review_reason } else { None };
         let trailing_reasons: Vec<ReasonV1> =
             detector_failure.map(|(_, reason)| reason).into_iter().chain(review_reason).collect();
         let reasons = top_reasons(results, new_hold.map(|triggered| triggered.reason), &trailing_reasons);
@@ -277,7 +277,9 @@ impl Ledger {
             sometimes!(true, "a hold on a tenant or the cluster was enforced");
             add_result(verdict, ReasonV1::Hold(id));
         });
-        quota_check.refusals().for_each(|reason| add_result(Verdict::Block, reason));
+        for reason in quota_check.refusals() {
+            add_result(Verdict::Block, reason);
+        }
         if decide.kind == ActionKind::ModelCall
             && let Some(limit) = self.quota.unpriced_limit(&limit_subject_of(decide), &decide.costs)
         {
