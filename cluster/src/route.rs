@@ -152,11 +152,11 @@ impl Decider {
         let RoutedBatch { parts, awaiting_tenant, refused } =
             self.group_by_partition(&actions, |tenant| self.request_tenant(tenant));
 
-        let start_attempt = |GroupBatch { group, positions, actions }| {
+        let mut started = Vec::with_capacity(parts.len());
+        for GroupBatch { group, positions, actions } in parts {
             let first_attempt = span.in_scope(|| self.attempt(group, actions.clone(), until));
-            (RetryBatch { group: Some(group), positions, actions }, first_attempt)
-        };
-        let mut started: Vec<_> = parts.into_iter().map(start_attempt).collect();
+            started.push((RetryBatch { group: Some(group), positions, actions }, first_attempt));
+        }
         // These actions start with a retryable error, so that they are routed once their tenant
         // exists.
         if !awaiting_tenant.is_empty() {
@@ -256,8 +256,11 @@ impl Decider {
             });
             match partition {
                 Ok(Some(group)) => {
-                    let empty = || GroupBatch { group, positions: Vec::new(), actions: Vec::new() };
-                    let part = parts.entry(group).or_insert_with(empty);
+                    let part = parts.entry(group).or_insert_with(|| GroupBatch {
+                        group,
+                        positions: Vec::new(),
+                        actions: Vec::new(),
+                    });
                     part.positions.push(position);
                     part.actions.push(action.clone());
                 }
@@ -275,13 +278,17 @@ impl Decider {
         let mut answers = local::fail_all(&actions, tenant_pending_error());
         let RoutedBatch { parts, refused, .. } =
             self.group_by_partition(&actions, |tenant| self.request_tenant(tenant));
-        refused.into_iter().for_each(|(position, problem)| answers[position].result = Err(problem));
+        for (position, problem) in refused {
+            answers[position].result = Err(problem);
+        }
         let attempts = parts.into_iter().map(|GroupBatch { group, positions, actions }| {
             self.attempt(group, actions, until).map(move |attempt| (group, positions, attempt))
         });
         for (group, positions, attempt) in join_all(attempts).await {
             self.record_leader(group, &attempt);
-            positions.into_iter().zip(attempt.answers).for_each(|(position, answer)| answers[position] = answer);
+            for (position, answer) in positions.into_iter().zip(attempt.answers) {
+                answers[position] = answer;
+            }
         }
         Attempt { answers, leader: None }
     }
@@ -323,10 +330,10 @@ impl Decider {
         let Some(placement) = topology.placement(group).filter(|candidate| candidate.is_settled) else {
             return ReachableNodes::Majority;
         };
-        let reachable_desired = || placement.desired.iter().filter(|node| reachable.contains(node));
-        if reachable_desired().count() > placement.desired.len() / 2 {
+        let mut reachable_desired = placement.desired.iter().filter(|node| reachable.contains(node));
+        if reachable_desired.clone().count() > placement.desired.len() / 2 {
             ReachableNodes::Majority
-        } else if reachable_desired().any(|node| *node != self.router.options.node) {
+        } else if reachable_desired.any(|node| *node != self.router.options.node) {
             ReachableNodes::Minority
         } else {
             ReachableNodes::NoPeers
@@ -426,30 +433,23 @@ impl Decider {
 
         let router = self.router.clone();
         async move {
-            let fail_all = |problem: Problem| Attempt { answers: local::fail_all(&actions, problem), leader: None };
-            let Some(response) = router.replicas.while_leading(group, leader, call).await else {
-                return fail_all(Problem::new(Code::OutcomeUnknown, "the partition's leader stopped responding"));
-            };
-            match response {
-                Ok(bytes) => match ForwardResponseV1::from_bytes(&bytes) {
+            let problem = match router.replicas.while_leading(group, leader, call).await {
+                Some(Ok(bytes)) => match ForwardResponseV1::from_bytes(&bytes) {
                     Ok(response) if response.answers.len() == actions.len() => {
-                        Attempt { answers: response.answers, leader: response.leader.map(NodeId) }
+                        return Attempt { answers: response.answers, leader: response.leader.map(NodeId) };
                     }
-                    _ => fail_all(Problem::new(
-                        Code::OutcomeUnknown,
-                        "cannot decode the response of the partition's \
-                        leader",
-                    )),
+                    _ => Problem::new(Code::OutcomeUnknown, "cannot decode the response of the partition's leader"),
                 },
-                Err(TransportError::NotSent { reason, .. }) => fail_all(
+                Some(Err(TransportError::NotSent { reason, .. })) => {
                     Problem::new(Code::NoQuorum, format!("cannot reach the partition's leader: {reason}"))
-                        .retry_after_ms(500),
-                ),
-                Err(TransportError::Lost { reason, .. }) => fail_all(Problem::new(
-                    Code::OutcomeUnknown,
-                    format!("no response from the partition's leader: {reason}"),
-                )),
-            }
+                        .retry_after_ms(500)
+                }
+                Some(Err(TransportError::Lost { reason, .. })) => {
+                    Problem::new(Code::OutcomeUnknown, format!("no response from the partition's leader: {reason}"))
+                }
+                None => Problem::new(Code::OutcomeUnknown, "the partition's leader stopped responding"),
+            };
+            Attempt { answers: local::fail_all(&actions, problem), leader: None }
         }
         .instrument(span)
         .boxed()
@@ -470,7 +470,9 @@ impl Decider {
         let mut pending: Vec<usize> = (0..part.actions.len()).collect();
         let mut was_unknown = vec![false; part.actions.len()];
         let first_result = first_attempt.await;
-        part.group.into_iter().for_each(|group| self.record_leader(group, &first_result));
+        if let Some(group) = part.group {
+            self.record_leader(group, &first_result);
+        }
         let mut answers = first_result.answers;
 
         let mut backoff = OverloadBackoff::new(until.saturating_sub(started_at));
@@ -486,8 +488,9 @@ impl Decider {
                 let is_retryable = matches!(class, Some(Class::Retry | Class::Unknown)) && !is_final_error(answer);
                 if is_retryable || is_inconclusive {
                     pending.push(index);
-                } else if let Some(group) =
-                    part.group.filter(|_| answer.result.is_ok() && buggify!("decide.repeat-answered"))
+                } else if let Some(group) = part.group
+                    && answer.result.is_ok()
+                    && buggify!("decide.repeat-answered")
                 {
                     // Simulate a network or client that sends a duplicate request and does not wait
                     // for the response.
@@ -502,7 +505,10 @@ impl Decider {
             // The longest requested delay, if all pending actions were rejected as overloaded.
             // An action with an unknown outcome is retried despite overload, to learn its result.
             let requested_delay = pending.iter().try_fold(Duration::ZERO, |longest, index| {
-                overload_delay(&answers[*index]).filter(|_| !was_unknown[*index]).map(|delay| delay.max(longest))
+                if was_unknown[*index] {
+                    return None;
+                }
+                overload_delay(&answers[*index]).map(|delay| delay.max(longest))
             });
             let now = self.router.env.clock.now();
             let remaining = until.saturating_sub(now);
@@ -580,7 +586,10 @@ pub(crate) fn encode_answers(attempt: Attempt) -> Bytes {
 /// Reports each forwarded action to the simulator, as the partition, the peer node and the CRC32C
 /// of the request id.
 pub fn observe_forwarded(event: &'static str, group: GroupId, peer: NodeId, actions: &[Arc<Action>]) {
-    for action in actions.iter().filter(|_| probe::ENABLED) {
+    if !probe::ENABLED {
+        return;
+    }
+    for action in actions {
         let crc = crc32c::crc32c(action.request_id.as_bytes());
         probe::observe(event, &[u64::from(group.0), peer.0, u64::from(crc)]);
     }
@@ -650,8 +659,10 @@ fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingRes
         Some(leader_state) => span.in_scope(|| decide_forwarded(router, leader_state, actions, until)),
         None if probe::planted("forward-loop") => Decider::new(router).attempt(group, actions, until),
         None => {
-            let leader = replica.and_then(|replica| router.replicas.leader_hint(&replica.group));
-            let leader = leader.filter(|_| !buggify!("forward.no-hint"));
+            let mut leader = replica.and_then(|replica| router.replicas.leader_hint(&replica.group));
+            if leader.is_some() && buggify!("forward.no-hint") {
+                leader = None;
+            }
             sometimes!(true, "a forwarded request reached a node that is not the leader");
             let problem =
                 Problem::new(Code::NotLeader, format!("this node does not lead partition {group}")).retry_after_ms(100);

@@ -75,8 +75,11 @@ struct Inner {
 
 /// Returns `true` if a log contains only the initial vote that every replica starts with.
 pub fn is_blank(log: &RecoveredGroup) -> bool {
-    let is_initial = |vote: &[u8]| VoteV1::from_bytes(vote).is_ok_and(|vote| vote.term == 0);
-    log.last_index.is_none() && log.purged.is_none() && log.vote.as_deref().is_some_and(is_initial)
+    if log.last_index.is_some() || log.purged.is_some() {
+        return false;
+    }
+    let Some(vote) = log.vote.as_deref() else { return false };
+    VoteV1::from_bytes(vote).is_ok_and(|vote| vote.term == 0)
 }
 
 impl LogStore {
@@ -208,7 +211,13 @@ impl LogStore {
             return Some(Vec::new());
         }
         let cached: Vec<Entry> = inner.cache.range(start..end).map(|(_, entry)| entry.clone()).collect();
-        (cached.len() as u64 == end - start).then_some(cached)
+        let is_complete = cached.len() as u64 == end - start;
+        if is_complete { Some(cached) } else { None }
+    }
+
+    /// Returns `true` if the write-ahead log has received all entries below the index `end`.
+    fn is_in_wal(&self, end: u64) -> bool {
+        self.wal.last_entry(self.group).is_some_and(|(last, _)| end <= last + 1)
     }
 
     /// Returns the existing entries in `start..end`, from the cache if possible.
@@ -216,9 +225,8 @@ impl LogStore {
         // The simulator may force a read to bypass the cache, but only if the write-ahead log has
         // all the requested entries. An entry that is waiting for space in the write queue exists
         // only in the cache.
-        let is_in_wal = |end: u64| self.wal.last_entry(self.group).is_some_and(|(last, _)| end <= last + 1);
-        let should_bypass_cache = buggify!("log.read-disk") && is_in_wal(end.min(self.last_index() + 1));
-        if let Some(cached) = self.cached_entries(start, end).filter(|_| !should_bypass_cache) {
+        let should_bypass_cache = buggify!("log.read-disk") && self.is_in_wal(end.min(self.last_index() + 1));
+        if !should_bypass_cache && let Some(cached) = self.cached_entries(start, end) {
             return Ok(cached);
         }
 

@@ -248,7 +248,10 @@ impl AgentState {
             // Waiting for the detector is not a sign of overload, so it must not expire requests.
             if is_scanning {
                 let now = self.leader_state.now();
-                self.backlog.iter_mut().chain([&mut envelope]).for_each(|waiting| waiting.start_waiting(now));
+                for waiting in &mut self.backlog {
+                    waiting.start_waiting(now);
+                }
+                envelope.start_waiting(now);
             }
             if !envelope.reject_if_expired(self.leader_state.now()) {
                 is_large = is_next_large;
@@ -299,7 +302,8 @@ impl AgentState {
     /// command updates its session, the session is paused until then.
     fn propose(&mut self, myself: ActorRef<Message>, mut request: ActionRequest, evaluation: Evaluation) {
         request.span.propose(&request.action.request_id);
-        let paused_session = evaluation.updates_session().then(|| session_name(&request.action).to_owned());
+        let paused_session =
+            if evaluation.updates_session() { Some(session_name(&request.action).to_owned()) } else { None };
         let Evaluation { built: BuiltCommand { command, match_details }, started_at } = evaluation;
         if let Some(session) = &paused_session {
             self.paused.insert(session.clone(), VecDeque::new());
@@ -360,10 +364,9 @@ fn record_agent_name(leader_state: &LeaderState, is_name_recorded: &AtomicBool, 
     let Ok((entry, index)) = result else { return };
     if let Some(record) = &entry.results[*index].record
         && !is_name_recorded.swap(true, Ordering::Relaxed)
+        && let Some(sighting) = NameSighting::from_leaf(&record.leaf, name.to_owned())
     {
-        NameSighting::from_leaf(&record.leaf, name.to_owned())
-            .into_iter()
-            .for_each(|sighting| leader_state.context().agent_names.enqueue(sighting));
+        leader_state.context().agent_names.enqueue(sighting);
     }
 }
 

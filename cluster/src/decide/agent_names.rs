@@ -188,7 +188,10 @@ fn decode_key(bytes: &[u8]) -> Option<AgentKey> {
     let slot = Slot(u16::from_be_bytes(reader.array()?));
     let tenant = KeyedId(reader.array()?);
     let agent = KeyedId(reader.array()?);
-    reader.is_empty().then_some(AgentKey { slot, tenant, agent })
+    if !reader.is_empty() {
+        return None;
+    }
+    Some(AgentKey { slot, tenant, agent })
 }
 
 #[cfg(test)]

@@ -126,7 +126,9 @@ impl PartitionMachine {
         let first_record =
             LeafV1 { leaf_index: old_size, now_ns: self.ledger.now_ns(), event, ..leaf::first_leaf(self.log) };
         self.append(&build_record(first_record, Bytes::new()).0);
-        self.ledger.take_expired().iter().try_for_each(|expired| self.record_expired(0, revision, expired))?;
+        for expired in &self.ledger.take_expired() {
+            self.record_expired(0, revision, expired)?;
+        }
         Ok(era_opened)
     }
 

@@ -172,7 +172,6 @@ impl ExternalDetector {
 
     /// Sends one chunk, and returns the body of the response.
     async fn post(&self, options: &DetectorOptions, chunk: Chunk<'_>) -> Result<bytes::Bytes, ScanError> {
-        let unavailable = |detail: String| ScanError { cause: DetectorFailure::Unavailable, detail };
         // The HTTP client's own deadline is later than the scan's, so that a slow detector is
         // always reported as a timeout.
         let request = self.env.http.post_json(&options.url, wire::request(options, chunk).into(), 2 * options.timeout);
@@ -182,4 +181,8 @@ impl ExternalDetector {
         }
         Ok(response.body)
     }
+}
+
+fn unavailable(detail: String) -> ScanError {
+    ScanError { cause: DetectorFailure::Unavailable, detail }
 }

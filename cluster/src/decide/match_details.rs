@@ -30,10 +30,13 @@ impl MatchDetails {
 
     /// Appends the explanations to a response, as reasons with the code `danger`.
     pub fn add_to(self, reasons: &mut Vec<Reason>, observed: Option<&mut Observed>) {
-        let reason = |detail| Reason { code: "danger".to_owned(), detail };
-        reasons.extend(self.enforced.into_iter().map(reason));
+        reasons.extend(self.enforced.into_iter().map(danger_reason));
         if let Some(observed) = observed {
-            observed.reasons.extend(self.observed.into_iter().map(reason));
+            observed.reasons.extend(self.observed.into_iter().map(danger_reason));
         }
     }
+}
+
+fn danger_reason(detail: String) -> Reason {
+    Reason { code: "danger".to_owned(), detail }
 }

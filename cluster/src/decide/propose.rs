@@ -158,7 +158,7 @@ impl Batcher {
         loop {
             self.fill(&mut batch);
             let delay = self.pacing.delay(in_flight.len(), batch.urgency(), self.clock.now());
-            let delay = delay.filter(|_| !batch.commands.is_empty());
+            let delay = if batch.commands.is_empty() { None } else { delay };
             if delay == Some(Duration::ZERO) {
                 let entry = self.send(std::mem::take(&mut batch)).await;
                 in_flight.push_back(entry);

@@ -241,29 +241,21 @@ impl PartitionReplica {
                 let _ = tx.send(result);
             }),
         );
-        let queue_full = |_| {
-            Problem::new(
-                Code::Overloaded,
-                "the partition is overloaded: its queue of pending writes is full; try \
-                again later",
-            )
-            .retry_after_ms(200)
-        };
-        leader_state.proposer().propose(proposal).map_err(queue_full)?;
-        let outcome_unknown = || {
-            Problem::new(
-                Code::OutcomeUnknown,
-                "timed out waiting for the partition to commit the \
-            request; it may still take effect",
-            )
-        };
+        if leader_state.proposer().propose(proposal).is_err() {
+            let detail = "the partition is overloaded: its queue of pending writes is full; try again later";
+            return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(200));
+        }
+
         match timeout(&*self.context.env.clock, max_wait, rx).await {
             Some(Ok(Ok(applied))) => Ok(applied),
             Some(Ok(Err(nethical_raft::group::ProposeError::NotLeader))) => {
                 Err(Problem::new(Code::NotLeader, "the partition's leader has changed; try again"))
             }
             Some(Ok(Err(nethical_raft::group::ProposeError::Refused(problem)))) => Err(problem),
-            _ => Err(outcome_unknown()),
+            _ => {
+                let detail = "timed out waiting for the partition to commit the request; it may still take effect";
+                Err(Problem::new(Code::OutcomeUnknown, detail))
+            }
         }
     }
 }

@@ -101,9 +101,7 @@ pub fn decision_of(
         agent: dry_run.agent,
         quota: dry_run.quota,
         retry_after_ms: dry_run.retry_after_ms,
-        reservation: (decision.reserve_ttl_s > 0 && dry_run.would_allow).then(|| Reservation {
-            expires_at_ns: leaf.now_ns.saturating_add(u64::from(decision.reserve_ttl_s).saturating_mul(1_000_000_000)),
-        }),
+        reservation: if dry_run.would_allow { reservation_of(leaf, decision) } else { None },
         approval: approval_ref(log, leaf.leaf_index, decision),
         revision: dry_run.revision,
         decided_at_ns: leaf.now_ns,
@@ -117,6 +115,15 @@ pub fn decision_of(
         },
         findings: if options.explain { findings(decision) } else { Vec::new() },
     }
+}
+
+/// Returns the reservation of an allowed action, or `None` if the action reserves nothing.
+fn reservation_of(leaf: &LeafV1, decision: &DecisionLeaf) -> Option<Reservation> {
+    if decision.reserve_ttl_s == 0 {
+        return None;
+    }
+    let ttl_ns = u64::from(decision.reserve_ttl_s).saturating_mul(1_000_000_000);
+    Some(Reservation { expires_at_ns: leaf.now_ns.saturating_add(ttl_ns) })
 }
 
 /// Returns the findings of a decision with their categories.
@@ -198,21 +205,29 @@ fn approvers_reason(view: &ControlView, decision: &DecisionLeaf) -> Option<Reaso
     decision.reason_value(reason::APPROVAL_OPENED).or(decision.reason_value(reason::APPROVAL_PENDING))?;
     let rules = view.rules_of(decision).into_iter().filter(|rule| !rule.approvers.is_empty());
     let groups = rules.map(|rule| rule.approvers.join(" or ")).unique().join(" and a member of ");
+    if groups.is_empty() {
+        return None;
+    }
     let detail = format!("the approver must be a member of {groups}");
-    (!groups.is_empty()).then(|| Reason { code: Reason::APPROVERS.to_owned(), detail })
+    Some(Reason { code: Reason::APPROVERS.to_owned(), detail })
 }
 
 /// Returns a warning if the action is allowed with the `notify` obligation, but no notification
 /// channel subscribes to the resulting event.
 fn no_channel_reason(view: &ControlView, decision: &DecisionLeaf, obligations: &[Obligation]) -> Option<Reason> {
-    obligations.iter().find(|obligation| obligation.id == Obligation::NOTIFY && decision.is_allowed())?;
+    if !decision.is_allowed() || !obligations.iter().any(|obligation| obligation.id == Obligation::NOTIFY) {
+        return None;
+    }
     let tenant = view.record_tenant(decision.tenant).ok()?;
     let has_subscriber = view
         .channels()
         .subscribed_to(EventType::ActionNotify, &tenant.spec.tenant)
         .any(|channel| channel.spec.approvers.is_empty());
+    if has_subscriber {
+        return None;
+    }
     let detail = "no notification is sent: no channel subscribes to `action.notify`; see `nethical channel put`";
-    (!has_subscriber).then(|| Reason { code: "no-notification-channel".to_owned(), detail: detail.to_owned() })
+    Some(Reason { code: "no-notification-channel".to_owned(), detail: detail.to_owned() })
 }
 
 /// Returns an explanation if a per-user limit denied an action that has no user. All such actions
@@ -221,7 +236,10 @@ pub fn missing_user_reason(view: &ControlView, action: &Action, quota: &[QuotaSt
     let denying = quota.iter().filter(|state| state.violated && state.mode == LimitMode::Enforce);
     let mut limits = denying.filter_map(|state| view.limit_by_id(&action.tenant, &state.limit));
     let limit = &limits.find(|spec| spec.key.contains(&KeyPart::User))?.id;
-    action.verified_user().is_empty().then(|| Reason {
+    if !action.verified_user().is_empty() {
+        return None;
+    }
+    Some(Reason {
         code: "no-user".to_owned(),
         detail: format!(
             "limit `{limit}` counts per user, but this action has no user, and all such actions share one counter; \
@@ -233,8 +251,10 @@ pub fn missing_user_reason(view: &ControlView, action: &Action, quota: &[QuotaSt
 /// Returns a warning if a concurrency limit applies to an allowed action but does not count it.
 /// Concurrency limits count only actions that make a reservation.
 fn concurrency_not_counted_reason(view: &ControlView, decision: &DecisionLeaf) -> Option<Reason> {
-    let limits = decision.quota.iter().filter(|_| decision.reserve_ttl_s == 0 && decision.is_allowed());
-    let mut limits = limits.filter_map(|quota| view.limit(LimitNumber(quota.limit)));
+    if decision.reserve_ttl_s > 0 || !decision.is_allowed() {
+        return None;
+    }
+    let mut limits = decision.quota.iter().filter_map(|quota| view.limit(LimitNumber(quota.limit)));
     let limit = &limits.find(|spec| matches!(spec.kind, LimitKind::Concurrency { .. }))?.id;
     let detail = format!(
         "concurrency limit `{limit}` does not count this call, because the call has no reservation; reserve \
@@ -306,13 +326,12 @@ fn encode_hex(digest: &[u8; 32]) -> String {
 }
 
 fn revision(view: &ControlView, decision: &DecisionLeaf) -> Revision {
-    let digests = |bundles: DecidingBundles| {
-        (
-            encode_hex(&bundles.cluster.digest()),
-            bundles.tenant.map(|bundle_of_tenant| encode_hex(&bundle_of_tenant.digest())),
-        )
-    };
-    let (bundle, tenant_bundle) = view.bundles_of(decision).map(digests).unwrap_or_default();
+    let mut bundle = String::new();
+    let mut tenant_bundle = None;
+    if let Some(bundles) = view.bundles_of(decision) {
+        bundle = encode_hex(&bundles.cluster.digest());
+        tenant_bundle = bundles.tenant.map(|bundle_of_tenant| encode_hex(&bundle_of_tenant.digest()));
+    }
     let policy = ControlRevision(decision.policy_rev);
     let control = ControlRevision(decision.control_rev);
     Revision { policy, control, bundle, tenant_bundle }
@@ -344,7 +363,8 @@ fn risk(decision: &DecisionLeaf, explain: bool) -> Risk {
 /// Converts a recorded reason to a code and a message. Returns `None` if another part of the
 /// response already conveys the reason.
 fn describe_reason(view: &ControlView, decision: &DecisionLeaf, kind: u8, number: u64) -> Option<Reason> {
-    let limit = || view.limit_name(LimitNumber(number as u32));
+    // This is meaningful only for the reasons that concern a limit.
+    let limit = LimitNumber(number as u32);
     let (code, detail) = match kind {
         reason::POLICY => ("policy", describe_policy_rules(view, decision)),
         reason::AGENT_STATE => {
@@ -356,26 +376,27 @@ fn describe_reason(view: &ControlView, decision: &DecisionLeaf, kind: u8, number
             let has_remaining =
                 decision.quota.iter().any(|quota| u64::from(quota.limit) == number && quota.remaining > 0);
             let state = if has_remaining { "would be exceeded by this action" } else { "is exhausted" };
-            let detail = describe_budget_denial(view, decision, LimitNumber(number as u32));
-            ("quota-exceeded", detail.unwrap_or_else(|| format!("limit `{}` {state}", limit())))
+            let detail = describe_budget_denial(view, decision, limit);
+            ("quota-exceeded", detail.unwrap_or_else(|| format!("limit `{}` {state}", view.limit_name(limit))))
         }
         reason::COST_ABOVE_CAP => {
-            let detail = describe_budget_denial(view, decision, LimitNumber(number as u32));
-            let detail = detail.unwrap_or_else(|| format!("the action costs more than limit `{}` allows", limit()));
+            let detail = describe_budget_denial(view, decision, limit);
+            let detail = detail
+                .unwrap_or_else(|| format!("the action costs more than limit `{}` allows", view.limit_name(limit)));
             ("cost-above-cap", format!("{detail}; waiting will not help"))
         }
         reason::COUNTERS_FULL => {
             let detail = format!(
                 "limit `{}` cannot track this action: it needs a new usage counter, but the tenant \
                 has too many counters",
-                limit()
+                view.limit_name(limit)
             );
             ("counters-full", detail)
         }
         reason::UNPRICED => {
-            let currency =
-                view.limit(LimitNumber(number as u32)).map_or("money", |spec| money::format_amount(&spec.unit, 0).1);
-            (UNPRICED, format!("limit `{}` cannot be checked, because this call has no cost in {currency}", limit()))
+            let currency = view.limit(limit).map_or("money", |spec| money::format_amount(&spec.unit, 0).1);
+            let name = view.limit_name(limit);
+            (UNPRICED, format!("limit `{name}` cannot be checked, because this call has no cost in {currency}"))
         }
         reason::RISK_TIER => ("risk", format!("the risk tier is {}", RiskTier::ALL[(number as usize).min(3)].as_str())),
         reason::RESERVATIONS_FULL => {
@@ -473,9 +494,10 @@ fn approval_ref(log: LogId, leaf_index: u64, decision: &DecisionLeaf) -> Option<
 /// Describes the rules that a decision names. A rule whose bundle this node does not have is shown
 /// by its hash.
 fn describe_policy_rules(view: &ControlView, decision: &DecisionLeaf) -> String {
-    let cluster_bundle = || view.bundle_at(ControlRevision(decision.policy_rev));
-    let bundle =
-        view.bundles_of(decision).or_else(|| Some(DecidingBundles { cluster: cluster_bundle()?, tenant: None }));
+    let bundle = view.bundles_of(decision).or_else(|| {
+        let cluster = view.bundle_at(ControlRevision(decision.policy_rev))?;
+        Some(DecidingBundles { cluster, tenant: None })
+    });
     // The leaf sorts its rules by hash. Put the rules that determined the verdict before those that
     // only add an obligation.
     let rules = decision.rules.iter().map(|rule| (rule, bundle.as_ref().and_then(|bundle| bundle.describe(*rule))));

@@ -68,7 +68,10 @@ impl OverloadBackoff {
         // has waited at the leader for half of its time.
         let time_needed = if rejection.made_progress { rejection.attempt_duration * 2 } else { self.timeout / 2 };
         let time_needed = time_needed.max(rejection.attempt_duration * 3 / 2);
-        (rejection.remaining.saturating_sub(pause) > time_needed).then_some(pause)
+        if rejection.remaining.saturating_sub(pause) <= time_needed {
+            return None;
+        }
+        Some(pause)
     }
 }
 

@@ -55,7 +55,9 @@ impl Decider {
                 clock.sleep(HANDOFF_PAUSE).await;
                 let retry_actions: Vec<Action> = pending.iter().map(|index| actions[*index].clone()).collect();
                 let answers = decider.query_leaders(retry_actions, until).await;
-                pending.into_iter().zip(answers).for_each(|(index, answer)| results[index] = answer);
+                for (index, answer) in pending.into_iter().zip(answers) {
+                    results[index] = answer;
+                }
             }
             let paired = actions.into_iter().zip(results);
             paired.map(|(action, result)| DryRunAnswer { request_id: action.request_id, result }).collect()
@@ -65,14 +67,18 @@ impl Decider {
 
     /// Routes actions and queries their leaders once. Returns one result per action, in order.
     async fn query_leaders(&self, actions: Vec<Action>, until: Duration) -> Vec<Result<DryRunResult, Problem>> {
-        let missing = || Err(Problem::new(Code::Internal, "the leader returned no result for this dry run"));
-        let mut results: Vec<Result<DryRunResult, Problem>> = (0..actions.len()).map(|_| missing()).collect();
+        let missing = Problem::new(Code::Internal, "the leader returned no result for this dry run");
+        let mut results: Vec<Result<DryRunResult, Problem>> = vec![Err(missing); actions.len()];
         let RoutedBatch { parts, refused, .. } =
             self.group_by_partition(&into_shared(actions), |tenant| Err(self.unknown_tenant_error(tenant)));
-        refused.into_iter().for_each(|(position, problem)| results[position] = Err(problem));
+        for (position, problem) in refused {
+            results[position] = Err(problem);
+        }
         let queries = parts.into_iter().map(|part| query_group(&self.router, part, until));
         for (positions, answers) in join_all(queries).await {
-            positions.into_iter().zip(answers).for_each(|(position, answer)| results[position] = answer);
+            for (position, answer) in positions.into_iter().zip(answers) {
+                results[position] = answer;
+            }
         }
         results
     }
@@ -117,7 +123,8 @@ impl DryRunRequestV1 {
     /// Evaluates the actions as a dry run. The node must first confirm with a quorum that it is the
     /// partition's leader.
     pub(crate) async fn handle(self, router: Arc<Router>, from: NodeId) -> DryRunResponseV1 {
-        let permit = (from != router.options.node).then(|| router.forwarded.reserve(self.actions.iter()));
+        let permit =
+            if from == router.options.node { None } else { Some(router.forwarded.reserve(self.actions.iter())) };
         if permit.as_ref().is_some_and(|permit| !permit.admits_all) {
             return Err(share_exceeded_error().into());
         }
@@ -172,7 +179,10 @@ async fn dry_run_as_leader(
 
 /// Runs the external detector on an action, unless its dry run is going to be refused.
 async fn scan(router: &Router, leader_state: &LeaderState, action: &Action, has_permit: bool) -> Option<ExternalScan> {
-    let tenant = router.control_cache.view().tenant(&action.tenant).filter(|_| has_permit)?.id;
+    if !has_permit {
+        return None;
+    }
+    let tenant = router.control_cache.view().tenant(&action.tenant)?.id;
     leader_state.context().detector.scan(leader_state.group(), tenant, action, None).await
 }
 
@@ -182,9 +192,8 @@ async fn scan(router: &Router, leader_state: &LeaderState, action: &Action, has_
 /// timeout.
 async fn wait_for_expiries(leader_state: &LeaderState, now_ns: u64) -> bool {
     let mut position = leader_state.machine().lock().subscribe_applied();
-    let is_due = || leader_state.machine().lock().ledger.next_due_ns().is_some_and(|due_ns| due_ns <= now_ns);
     let expired = async {
-        while is_due() {
+        while is_expiry_due(leader_state, now_ns) {
             if position.changed().await.is_err() {
                 return false;
             }
@@ -192,6 +201,10 @@ async fn wait_for_expiries(leader_state: &LeaderState, now_ns: u64) -> bool {
         true
     };
     timeout(&*leader_state.context().env.clock, 2 * CONFIRM_TIMEOUT, expired).await.unwrap_or(false)
+}
+
+fn is_expiry_due(leader_state: &LeaderState, now_ns: u64) -> bool {
+    leader_state.machine().lock().ledger.next_due_ns().is_some_and(|due_ns| due_ns <= now_ns)
 }
 
 /// Calls [`evaluate_dry_run`] with a permit of the fair queue.
@@ -223,18 +236,10 @@ fn evaluate_dry_run(
     now_ns: u64,
 ) -> Result<DryRunResult, Problem> {
     let view = router.control_cache.view();
-    let tenant_not_ready = || {
-        Problem::new(
-            Code::NotReady,
-            "this partition has not received the tenant's settings yet; try \
-        again",
-        )
-        .retry_after_ms(100)
-    };
-    let tenant = view.tenant(&action.tenant).ok_or_else(tenant_not_ready)?;
+    let tenant = view.tenant(&action.tenant).ok_or_else(tenant_not_ready_error)?;
     if scan.is_none() && leader_state.context().detector.covers(action.kind) {
         // The scan was skipped, because the tenant was not known yet.
-        return Err(tenant_not_ready());
+        return Err(tenant_not_ready_error());
     }
     let action = &mut action.clone();
     tenant.resolve_alias(action);
@@ -256,7 +261,7 @@ fn evaluate_dry_run(
                 return Ok(dry_run);
             }
             Err(DecideRejection::Stale(_)) => {}
-            Err(DecideRejection::UnknownTenant) => return Err(tenant_not_ready()),
+            Err(DecideRejection::UnknownTenant) => return Err(tenant_not_ready_error()),
             Err(DecideRejection::SlotElsewhere) => return Err(wrong_partition_error()),
             Err(DecideRejection::AgentsFull) => return Err(agent_capacity_error()),
         }
@@ -267,4 +272,9 @@ fn evaluate_dry_run(
         again",
     )
     .retry_after_ms(100))
+}
+
+fn tenant_not_ready_error() -> Problem {
+    Problem::new(Code::NotReady, "this partition has not received the tenant's settings yet; try again")
+        .retry_after_ms(100)
 }

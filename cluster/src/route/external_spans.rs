@@ -24,7 +24,10 @@ pub async fn spans_to_redact(
 ) -> Result<Vec<ExternalSpan>, Problem> {
     let redacts =
         decision.allowed && decision.obligations.iter().any(|required| parse_obligation(&required.id).is_some());
-    let Some(scan) = scan.filter(|_| redacts) else { return Ok(Vec::new()) };
+    if !redacts {
+        return Ok(Vec::new());
+    }
+    let Some(scan) = scan else { return Ok(Vec::new()) };
     if !decision.replayed {
         return Ok(scan.spans.clone());
     }

@@ -40,9 +40,8 @@ fn budget_model(context_json: &str) -> Result<Option<String>, Problem> {
     if !context_json.contains("\"budget_model\"") {
         return Ok(None);
     }
-    let malformed =
-        |error: serde_json::Error| Problem::new(Code::MalformedRequest, format!("context.budget_model: {error}"));
-    let context: Context = serde_json::from_str(context_json).map_err(malformed)?;
+    let context: Context = serde_json::from_str(context_json)
+        .map_err(|error| Problem::new(Code::MalformedRequest, format!("context.budget_model: {error}")))?;
     check_bytes("context.budget_model", context.budget_model.as_deref().unwrap_or_default(), NAME_BYTES_MAX)?;
     Ok(context.budget_model)
 }

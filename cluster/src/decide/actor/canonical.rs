@@ -20,7 +20,12 @@ pub fn canonical_json(text: &str) -> String {
 /// Appends the canonical form of one JSON value. Numbers, literals, invalid text and values that
 /// are nested more than `remaining_depth` levels deep are copied unchanged.
 fn append_canonical(out: &mut String, text: &str, remaining_depth: usize) {
-    let first = text.chars().next().filter(|_| remaining_depth > 0);
+    if remaining_depth == 0 {
+        out.push_str(text);
+        return;
+    }
+
+    let first = text.chars().next();
     if first == Some('{')
         && let Ok(mut object) = JsonFields::parse("", text)
     {

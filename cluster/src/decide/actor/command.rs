@@ -240,7 +240,7 @@ impl CommandBuilder {
             // `build` sets this field, `encryption` and `has_requested_lease`.
             body_commitment: [0; 32],
             encryption: None,
-            taint_update: (!evaluated.taint_update.is_empty()).then(|| Box::new(evaluated.taint_update)),
+            taint_update: if evaluated.taint_update.is_empty() { None } else { Some(Box::new(evaluated.taint_update)) },
             region_in_cluster: region_id(region_of(leader_state, action)),
             detector_failure: scan.and_then(|scan| leader_state.context().detector.failure_of(scan)),
             is_critical: action.is_critical,
@@ -431,10 +431,14 @@ impl QuotaHeadroom<'_> {
         }
         let now_ns = self.leader_state.context().env.clock.wall_ns();
         let machine = self.leader_state.machine().lock();
-        let level_by_number = |number| machine.ledger.quota_level(number, self.subject, self.costs, now_ns);
-        let level_by_id =
-            |limit: &str| self.view.limit_number(self.tenant, limit).map_or(QuotaLevel::None, level_by_number);
-        limit_ids.into_iter().map(|limit| (limit.clone(), level_by_id(limit))).collect()
+        let levels = limit_ids.into_iter().map(|limit| {
+            let level = match self.view.limit_number(self.tenant, limit) {
+                Some(number) => machine.ledger.quota_level(number, self.subject, self.costs, now_ns),
+                None => QuotaLevel::None,
+            };
+            (limit.clone(), level)
+        });
+        levels.collect()
     }
 }
 
@@ -487,7 +491,6 @@ fn active_bundles(
     control_rev: ControlRevision,
     actor: &ActorKeys,
 ) -> Result<(ActivePolicy, DecidingBundles, ControlRevision), Problem> {
-    let not_ready = |detail: &str| Problem::new(Code::NotReady, detail).retry_after_ms(200);
     let policy = policy.ok_or_else(|| not_ready("this partition has no active policy yet"))?;
     let bundle = view.bundle_at(policy.revision);
     let cluster = bundle.ok_or_else(|| not_ready("this node has not received the active policy bundle yet"))?;
@@ -495,6 +498,10 @@ fn active_bundles(
     let tenant_bundle =
         tenant_bundle.ok_or_else(|| not_ready("this node has not received the tenant's active policy bundle yet"))?;
     Ok((policy, DecidingBundles { cluster, tenant: tenant_bundle.compile()? }, tenant_bundle.valid_through))
+}
+
+fn not_ready(detail: &str) -> Problem {
+    Problem::new(Code::NotReady, detail).retry_after_ms(200)
 }
 
 /// Returns the audit log index of the approval that the caller expects, if any. An approval from

@@ -54,7 +54,9 @@ pub(super) fn costs_and_billing<'a>(
     if action.kind == ActionKind::ModelCall && !costs.is_empty() {
         let tariff = Tariff::for_model(&view.prices().table, &action.name);
         let charges = add_model_costs(costs.to_mut(), &tariff, &action.args_json, context);
-        billing.source = tariff.source().filter(|_| charges.iter().any(|cost| money::is_money(&cost.unit)));
+        if has_money(&charges) {
+            billing.source = tariff.source();
+        }
         billing.input_charges =
             charges.iter().map(|cost| (tenant.keys.keyed_id("unit", &cost.unit), cost.amount)).collect();
         // The call may still be running when its reservation expires, so a hard cap must not give
@@ -68,8 +70,7 @@ pub(super) fn costs_and_billing<'a>(
     // action reserves any other unit, because concurrency limits count every reservation anyway.
     // Also drop it if there is no concurrency limit, so that the caller does not have to settle a
     // useless reservation.
-    let reserves_other_units = || costs.iter().any(|cost| cost.unit != IN_FLIGHT && cost.ttl_s > 0);
-    if will_settle && (reserves_other_units() || !view.has_concurrency_limit(&action.tenant)) {
+    if will_settle && (reserves_other_units(&costs) || !view.has_concurrency_limit(&action.tenant)) {
         costs.to_mut().retain(|cost| cost.unit != IN_FLIGHT);
     }
 
@@ -83,6 +84,31 @@ pub(super) fn costs_and_billing<'a>(
 
 fn amount_of(costs: &[Cost], unit: &str) -> Option<u64> {
     costs.iter().find(|cost| cost.unit == unit).map(|cost| cost.amount)
+}
+
+fn has_money(costs: &[Cost]) -> bool {
+    costs.iter().any(|cost| money::is_money(&cost.unit))
+}
+
+/// Returns `true` if any unit other than `in_flight` is reserved.
+fn reserves_other_units(costs: &[Cost]) -> bool {
+    costs.iter().any(|cost| cost.unit != IN_FLIGHT && cost.ttl_s > 0)
+}
+
+fn add_if_missing(costs: &mut Vec<Cost>, unit: &str, amount: u64, ttl_s: u64) {
+    if amount_of(costs, unit).is_none() {
+        costs.push(Cost { unit: unit.to_owned(), amount, ttl_s });
+    }
+}
+
+/// Raises the reserved cost in `unit` to at least `amount`, or adds the cost if it is missing.
+fn raise_to(costs: &mut Vec<Cost>, unit: &str, amount: u64, ttl_s: u64) {
+    add_if_missing(costs, unit, amount, ttl_s);
+    for cost in costs {
+        if cost.unit == unit && cost.ttl_s > 0 {
+            cost.amount = cost.amount.max(amount);
+        }
+    }
 }
 
 /// Adds any missing token counts, the total token count and the monetary cost to `costs`. Returns
@@ -99,22 +125,12 @@ fn add_model_costs(costs: &mut Vec<Cost>, tariff: &Tariff, args_json: &str, cont
     let will_settle = costs.iter().any(|cost| cost.unit == IN_FLIGHT && cost.ttl_s > 0);
     let is_reserved = ttl_s > 0;
     let is_capped = context.has_hard_cap && is_reserved;
-    let add_if_missing = |costs: &mut Vec<Cost>, unit: &str, amount: u64| {
-        if amount_of(costs, unit).is_none() {
-            costs.push(Cost { unit: unit.to_owned(), amount, ttl_s });
-        }
-    };
-    let raise_to = |costs: &mut Vec<Cost>, unit: &str, amount: u64| {
-        add_if_missing(costs, unit, amount);
-        let reserved = costs.iter_mut().filter(|cost| cost.unit == unit && cost.ttl_s > 0);
-        reserved.for_each(|cost| cost.amount = cost.amount.max(amount));
-    };
 
     // A cost that the caller declares replaces the price, unless it is zero.
     if tariff.unit().is_some() {
         costs.retain(|cost| cost.amount > 0 || !money::is_money(&cost.unit));
     }
-    let currency_unit = tariff.unit().filter(|_| !costs.iter().any(|cost| money::is_money(&cost.unit)));
+    let currency_unit = if has_money(costs) { None } else { tariff.unit() };
 
     // Without input and output counts, price only the total. They are estimated instead if there is
     // a hard cap, or if a call that will be settled declares no tokens at all.
@@ -124,35 +140,36 @@ fn add_model_costs(costs: &mut Vec<Cost>, tariff: &Tariff, args_json: &str, cont
         if let Some((unit, cost)) =
             currency_unit.zip(total.and_then(|total| tariff.estimate_total(total, context.now_ns)))
         {
-            add_if_missing(costs, unit, cost);
+            add_if_missing(costs, unit, cost, ttl_s);
         }
         return Vec::new();
     }
 
     let [input_max, output_max] = if is_reserved { token_maxima(tariff, args_json) } else { [0, 0] };
     if is_reserved {
-        add_if_missing(costs, INPUT, DEFAULT_TOKEN_ESTIMATE.min(input_max));
-        add_if_missing(costs, OUTPUT, DEFAULT_TOKEN_ESTIMATE.min(output_max));
-        [CACHE_READ, CACHE_WRITE].into_iter().for_each(|unit| add_if_missing(costs, unit, 0));
+        add_if_missing(costs, INPUT, DEFAULT_TOKEN_ESTIMATE.min(input_max), ttl_s);
+        add_if_missing(costs, OUTPUT, DEFAULT_TOKEN_ESTIMATE.min(output_max), ttl_s);
+        add_if_missing(costs, CACHE_READ, 0, ttl_s);
+        add_if_missing(costs, CACHE_WRITE, 0, ttl_s);
     }
     let estimate = Tokens::from_amounts(|unit| amount_of(costs, unit));
 
     // Under a hard cap, reserve the most that the call can cost. Otherwise, the estimate is enough.
     if is_capped {
-        raise_to(costs, INPUT, input_max);
-        raise_to(costs, OUTPUT, output_max);
+        raise_to(costs, INPUT, input_max, ttl_s);
+        raise_to(costs, OUTPUT, output_max, ttl_s);
         let maximum = Tokens::from_amounts(|unit| amount_of(costs, unit));
-        raise_to(costs, CACHE_READ, maximum.input);
-        raise_to(costs, CACHE_WRITE, maximum.input);
-        raise_to(costs, TOKENS, maximum.total());
+        raise_to(costs, CACHE_READ, maximum.input, ttl_s);
+        raise_to(costs, CACHE_WRITE, maximum.input, ttl_s);
+        raise_to(costs, TOKENS, maximum.total(), ttl_s);
         if let Some((unit, cost)) = tariff.unit().zip(tariff.worst_case(maximum.input, maximum.output, context.now_ns))
         {
-            raise_to(costs, unit, cost);
+            raise_to(costs, unit, cost, ttl_s);
         }
     } else {
-        add_if_missing(costs, TOKENS, estimate.total());
+        add_if_missing(costs, TOKENS, estimate.total(), ttl_s);
         if let Some((unit, cost)) = currency_unit.zip(tariff.estimate(estimate, context.now_ns)) {
-            add_if_missing(costs, unit, cost);
+            add_if_missing(costs, unit, cost, ttl_s);
         }
     }
 
@@ -188,13 +205,17 @@ fn input_charges(
 fn token_maxima(tariff: &Tariff, args_json: &str) -> [u64; 2] {
     let mut args = JsonFields::parse("args", args_json).ok();
     let mut bound = |name: &'static str| args.as_mut()?.read_u64(name).ok().flatten();
-    let min_of = |one: Option<u64>, other: Option<u64>| one.into_iter().chain(other).min();
     let price = tariff.price.as_ref();
     let context_tokens = tariff.listing.as_ref().and_then(|listing| listing.context_tokens);
 
     let input = min_of(bound("input_tokens_max"), price.and_then(|price| price.input_tokens_max).or(context_tokens));
     let output = min_of(bound("output_tokens_max"), price.and_then(|price| price.output_tokens_max));
     [input.unwrap_or(INPUT_TOKENS_MAX), output.unwrap_or(OUTPUT_TOKENS_MAX).min(context_tokens.unwrap_or(u64::MAX))]
+}
+
+/// Returns the lower of two optional bounds.
+fn min_of(one: Option<u64>, other: Option<u64>) -> Option<u64> {
+    one.into_iter().chain(other).min()
 }
 
 #[cfg(test)]

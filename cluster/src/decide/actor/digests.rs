@@ -60,21 +60,25 @@ pub fn action_digest(tenant: &Tenant, action: &Action) -> KeyedId {
     let identity: Option<CallIdentity> = context.and_then(|mut context| context.read(CALL_IDENTITY).ok()?);
     let identity = identity.unwrap_or_default();
 
-    // An agent may not choose which arguments identify its own call. It could otherwise get a small
-    // payment approved, and use the approval for a large one. For code execution, its choice is
-    // accepted if it equals the built-in one.
-    let is_trusted = |names: &BTreeSet<String>| {
-        !action.is_self_reported
-            || action.kind == ActionKind::CodeExecution
-                && identifying_arguments(&action.args_json).as_ref() == Some(names)
-    };
-    let identifying_args = identity.args.as_ref().filter(|names| is_trusted(names));
+    let identifying_args = identity.args.as_ref().filter(|names| may_identify_by(action, names));
     let args = select_fields(&action.args_json, |name, _| identifying_args.is_none_or(|names| names.contains(name)));
     let context = select_fields(&action.context_json, |name, value| match &identity.context {
         Some(names) => ALWAYS_IDENTIFYING_FIELDS.contains(&name) || names.contains(name),
         None => !is_attempt_label(name, value),
     });
     digest_with(tenant, action, &args, &context)
+}
+
+/// Returns `true` if the arguments `names` may identify the action.
+///
+/// An agent may not choose which arguments identify its own call. It could otherwise get a small
+/// payment approved, and use the approval for a large one. For code execution, its choice is
+/// accepted if it equals the built-in one.
+fn may_identify_by(action: &Action, names: &BTreeSet<String>) -> bool {
+    if !action.is_self_reported {
+        return true;
+    }
+    action.kind == ActionKind::CodeExecution && identifying_arguments(&action.args_json).as_ref() == Some(names)
 }
 
 /// Returns `true` for a context field that is one of the [`ATTEMPT_LABEL_FIELDS`].
@@ -97,7 +101,10 @@ pub fn customer_fields(action: &Action) -> String {
 fn scalar_field_name(name: &str, value: &RawValue) -> Option<String> {
     let is_scalar = value.get().starts_with(|first: char| matches!(first, '"' | '-' | '0'..='9'));
     let is_plain = name.len() <= FIELD_NAME_BYTES_MAX && !name.contains('.');
-    (is_scalar && is_plain).then(|| names::with_server(name).trim_start_matches("x_").to_owned())
+    if !is_scalar || !is_plain {
+        return None;
+    }
+    Some(names::with_server(name).trim_start_matches("x_").to_owned())
 }
 
 /// Returns the wanted top-level fields of a JSON object, in canonical form.

@@ -60,7 +60,9 @@ impl Drop for DryRunPermit {
         for owner in &self.owners {
             match counts.get_mut(owner) {
                 Some(count) if *count > 1 => *count -= 1,
-                _ => drop(counts.remove(owner)),
+                _ => {
+                    counts.remove(owner);
+                }
             }
         }
     }

@@ -215,13 +215,12 @@ pub fn derive_subject_key(
 /// Returns `not-ready` if this node does not have the key-encryption key.
 pub fn unwrap_secret(keys: &EncryptionKeys, group: GroupId, wrapped: &WrappedKeyV1) -> Result<[u8; 32], Problem> {
     let kek = keys.kek_store.get(group, wrapped.kek_id).ok_or_else(missing_kek_error)?;
-    let undecryptable = || {
+    unwrap_subject_key(&kek, &wrapped.bytes).ok_or_else(|| {
         Problem::new(
             Code::Internal,
             "cannot encrypt the audit record: the stored key for the record's agent or person cannot be decrypted",
         )
-    };
-    unwrap_subject_key(&kek, &wrapped.bytes).ok_or_else(undecryptable)
+    })
 }
 
 fn missing_kek_error() -> Problem {

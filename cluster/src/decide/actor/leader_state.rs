@@ -133,7 +133,9 @@ impl LeaderState {
     pub fn stop(&self) {
         self.is_stopped.store(true, Ordering::SeqCst);
         let actors = std::mem::take(&mut *self.actors.lock());
-        actors.values().for_each(|active| active.actor.kill());
+        for active in actors.values() {
+            active.actor.kill();
+        }
         // Kill the supervisor last. Otherwise it would kill the actors itself, in hash map order,
         // which is not deterministic.
         self.supervisor.kill();
@@ -339,7 +341,7 @@ impl LeaderState {
             |active: &ActiveAgent| !active.pending.is_busy() && now.saturating_sub(active.last_used_at) >= idle_for;
         let idle: Vec<AgentName> =
             actors.iter().filter(|(_, active)| is_idle(active)).map(|(name, _)| name.clone()).collect();
-        idle.iter().filter_map(|name| actors.remove(name)).for_each(|active| active.actor.stop(None));
+        stop_actors(&mut actors, &idle);
         sometimes!(!idle.is_empty(), "an idle actor was passivated");
         idle.len()
     }
@@ -349,21 +351,32 @@ impl LeaderState {
 /// used actors are evicted first. If `tenant` has none that are idle, this function evicts idle
 /// actors of the tenant that has the most actors.
 fn evict_idle_actors(actors: &mut FairMap<AgentName, ActiveAgent>, tenant: KeyedId) -> Result<(), Problem> {
-    let eviction_candidates = |tenant: KeyedId| {
-        let tenant_actors = actors.range((tenant, String::new())..).take_while(|((owner, _), _)| *owner == tenant);
-        let idle = tenant_actors.filter(|(_, active)| !active.pending.is_busy());
-        eviction_batch(idle.map(|(name, active)| (active.last_used_at, name)).collect())
-    };
-    let mut evicted = eviction_candidates(tenant);
+    let mut evicted = eviction_candidates(actors, tenant);
     if evicted.is_empty() {
-        evicted = eviction_candidates(actors.tenants().eviction_victim(tenant));
+        evicted = eviction_candidates(actors, actors.tenants().eviction_victim(tenant));
     }
     if evicted.is_empty() {
         let detail = "this tenant has too many concurrently active agents; try again later";
         return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(200));
     }
-    evicted.iter().filter_map(|name| actors.remove(name)).for_each(|active| active.actor.stop(None));
+    stop_actors(actors, &evicted);
     Ok(())
+}
+
+/// Returns the idle actors of `tenant` that are evicted next.
+fn eviction_candidates(actors: &FairMap<AgentName, ActiveAgent>, tenant: KeyedId) -> Vec<AgentName> {
+    let tenant_actors = actors.range((tenant, String::new())..).take_while(|((owner, _), _)| *owner == tenant);
+    let idle = tenant_actors.filter(|(_, active)| !active.pending.is_busy());
+    eviction_batch(idle.map(|(name, active)| (active.last_used_at, name)).collect())
+}
+
+/// Removes the named actors and stops them.
+fn stop_actors(actors: &mut FairMap<AgentName, ActiveAgent>, names: &[AgentName]) {
+    for name in names {
+        if let Some(active) = actors.remove(name) {
+            active.actor.stop(None);
+        }
+    }
 }
 
 /// Selects the least recently used sixteenth of the idle actors. `idle` pairs each actor with the

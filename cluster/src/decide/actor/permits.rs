@@ -92,18 +92,15 @@ impl PendingActions {
         let session = session_name(action);
         let user = action.verified_user();
         let mut counts = self.0.lock();
-        let overloaded = |owner: &str, count: usize| {
-            let detail = format!("this {owner} already has {count} actions waiting for a decision; try again later");
-            Err(Problem::new(Code::Overloaded, detail).retry_after_ms(100))
-        };
         if counts.total >= AGENT_PENDING_MAX {
-            return overloaded("agent", AGENT_PENDING_MAX);
+            return Err(too_many_pending_error("agent", AGENT_PENDING_MAX));
         }
         if counts.by_user.get(user) >= Some(&USER_PENDING_MAX) {
-            return overloaded("user", USER_PENDING_MAX);
+            return Err(too_many_pending_error("user", USER_PENDING_MAX));
         }
         if counts.by_session.get(session) >= Some(&SESSION_PENDING_MAX) {
-            return overloaded(if session.is_empty() { "agent" } else { "session" }, SESSION_PENDING_MAX);
+            let owner = if session.is_empty() { "agent" } else { "session" };
+            return Err(too_many_pending_error(owner, SESSION_PENDING_MAX));
         }
 
         counts.total += 1;
@@ -113,6 +110,11 @@ impl PendingActions {
         }
         Ok(AgentPermit { pending: self.clone(), action: action.clone() })
     }
+}
+
+fn too_many_pending_error(owner: &str, count: usize) -> Problem {
+    let detail = format!("this {owner} already has {count} actions waiting for a decision; try again later");
+    Problem::new(Code::Overloaded, detail).retry_after_ms(100)
 }
 
 /// An agent's permit for one pending action. It is released when dropped.
@@ -133,7 +135,9 @@ impl Drop for AgentPermit {
 fn decrement(counts: &mut BTreeMap<String, usize>, name: &str) {
     match counts.get_mut(name) {
         Some(count) if *count > 1 => *count -= 1,
-        _ => drop(counts.remove(name)),
+        _ => {
+            counts.remove(name);
+        }
     }
 }
 

@@ -23,7 +23,10 @@ pub fn encode(tenant: &Tenant, person: KeyedId) -> String {
 pub fn decode(tenant: &Tenant, text: &str) -> Option<KeyedId> {
     let (id, _) = text.strip_prefix(PREFIX)?.split_once(':')?;
     let person = KeyedId(<[u8; 16]>::from_hex(id).ok()?);
-    (encode(tenant, person) == text).then_some(person)
+    if encode(tenant, person) != text {
+        return None;
+    }
+    Some(person)
 }
 
 /// Returns the keyed id of a user, given a name or a pseudonym.

@@ -238,8 +238,8 @@ fn build_transform(
     };
 
     let is_observation = action.kind == ActionKind::Observation;
-    let tag = is_observation.then(|| tenant.marker().placeholder_tag());
-    let notice = is_observation.then(|| REDACTION_NOTICE.to_owned());
+    let tag = if is_observation { Some(tenant.marker().placeholder_tag()) } else { None };
+    let notice = if is_observation { Some(REDACTION_NOTICE.to_owned()) } else { None };
 
     // The values in a dotenv file are masked whether or not a detector recognises them.
     if let Some(tag) = &tag
@@ -256,16 +256,19 @@ fn build_transform(
     }
     let is_usable = !is_observation || !breaks_media(&action.args_json, &value, &redacted_spans);
     let spans_omitted = redacted_spans.len().saturating_sub(TRANSFORM_SPANS_MAX) as u64;
-    let to_transform_span = |redacted_span: RedactedSpan| TransformSpan {
-        path: redacted_span.path,
-        kind: redacted_span.kind.to_owned(),
-        start: redacted_span.start as u64,
-        end: redacted_span.end as u64,
-        with: redacted_span.with,
-    };
     let spans = redacted_spans.into_iter().take(TRANSFORM_SPANS_MAX).map(to_transform_span).collect();
-    let value = fit_into_response(is_usable.then(|| value.into_owned()));
+    let value = fit_into_response(if is_usable { Some(value.into_owned()) } else { None });
     Some(Transform { path: "args".to_owned(), value, spans, spans_omitted, notice })
+}
+
+fn to_transform_span(span: RedactedSpan) -> TransformSpan {
+    TransformSpan {
+        path: span.path,
+        kind: span.kind.to_owned(),
+        start: span.start as u64,
+        end: span.end as u64,
+        with: span.with,
+    }
 }
 
 /// Returns `true` if redaction has left something other than base64 where a model's API expects it.

@@ -102,8 +102,10 @@ impl DenialCache {
             agent_version: ledger.agent_version(actor),
         };
         let is_valid = denial.count >= DENIALS_BEFORE_CACHING && now < denial.valid_until && denial.context == context;
-        (is_valid && ledger.owns(actor.slot) && !ledger.is_decided(actor.tenant, request))
-            .then(|| (denial.id, denial.retry_at.saturating_sub(now)))
+        if !is_valid || !ledger.owns(actor.slot) || ledger.is_decided(actor.tenant, request) {
+            return None;
+        }
+        Some((denial.id, denial.retry_at.saturating_sub(now)))
     }
 }
 

@@ -166,13 +166,14 @@ pub fn decision_leaf(decide: &DecideV1, decided: &DecidedV1) -> DecisionLeaf {
             leaf.policy_verdict = Verdict::Allow as u8;
             leaf.rules.clear();
         }
-        let unenforced = |limit: &QuotaV1| QuotaV1 {
-            mode: if limit.mode.is_enforce() { LimitMode::Shadow } else { limit.mode },
-            ..*limit
-        };
         leaf.quota = decided.quota.iter().map(|limit| quota_leaf(&unenforced(limit))).collect();
     }
     leaf
+}
+
+/// Returns the state of a limit as if it were in shadow mode instead of being enforced.
+fn unenforced(limit: &QuotaV1) -> QuotaV1 {
+    QuotaV1 { mode: if limit.mode.is_enforce() { LimitMode::Shadow } else { limit.mode }, ..*limit }
 }
 
 fn decision_flags(decide: &DecideV1) -> DecisionFlags {
@@ -317,11 +318,12 @@ fn notice_event(notice: &NoticeV1) -> LeafEvent {
 }
 
 fn erasure_event(keys: &[ErasedV1]) -> LeafEvent {
-    let erased_leaf = |key: &ErasedV1| {
-        let SubjectId { tenant, subject } = key.subject;
-        ErasedLeaf { tenant, subject, below_generation: key.next_generation }
-    };
     LeafEvent::SubjectsErased(keys.iter().map(erased_leaf).collect())
+}
+
+fn erased_leaf(key: &ErasedV1) -> ErasedLeaf {
+    let SubjectId { tenant, subject } = key.subject;
+    ErasedLeaf { tenant, subject, below_generation: key.next_generation }
 }
 
 fn approval_event(resolved: &ApprovalResolvedV1) -> LeafEvent {

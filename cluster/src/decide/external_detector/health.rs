@@ -28,7 +28,10 @@ impl DetectorHealth {
     /// scanning would otherwise report it forever.
     pub fn failure(&self, now: Duration) -> Option<DetectorFailure> {
         let (cause, at) = (*self.0.lock())?;
-        (now.saturating_sub(at) < OUTAGE_TTL).then_some(cause)
+        if now.saturating_sub(at) >= OUTAGE_TTL {
+            return None;
+        }
+        Some(cause)
     }
 }
 

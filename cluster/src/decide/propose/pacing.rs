@@ -96,7 +96,10 @@ impl Pacing {
         let commit_latency = self.minimum_latency()?;
         let spacing = (commit_latency / ENTRIES_PER_COMMIT).max(SPACING_MIN);
         let is_paced = commit_latency >= PACING_LATENCY_MIN && in_flight < ENTRIES_IN_FLIGHT_MAX;
-        is_paced.then(|| (self.last_sent_at + spacing).saturating_sub(now))
+        if !is_paced {
+            return None;
+        }
+        Some((self.last_sent_at + spacing).saturating_sub(now))
     }
 }
 

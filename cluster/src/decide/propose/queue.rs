@@ -77,9 +77,10 @@ impl<T> TenantRoundRobin<T> {
         let tenant = self.order.pop_front()?;
         let queue = self.queues.get_mut(&tenant)?;
         let item = queue.pop_front();
-        match queue.is_empty() {
-            true => drop(self.queues.remove(&tenant)),
-            false => self.order.push_back(tenant),
+        if queue.is_empty() {
+            self.queues.remove(&tenant);
+        } else {
+            self.order.push_back(tenant);
         }
         self.len -= usize::from(item.is_some());
         item

@@ -100,12 +100,14 @@ impl FairQueue {
         let skipped_rounds = previous_cpu_time.as_nanos() / TIME_SLICE.as_nanos();
         let position = (tenant.round + 1 + skipped_rounds, tenant.arrivals);
 
-        let identity = |buffer: &Option<Arc<SendBuffer>>| buffer.as_ref().map(Arc::as_ptr);
+        let buffer_address = send_buffer.as_ref().map(Arc::as_ptr);
         let mut subqueues = tenant.subqueues.iter_mut();
         match subqueues
-            .find(|queue| queue.is_large == is_large && identity(&queue.send_buffer) == identity(&send_buffer))
+            .find(|queue| queue.is_large == is_large && queue.send_buffer.as_ref().map(Arc::as_ptr) == buffer_address)
         {
-            Some(subqueue) => drop(subqueue.jobs.insert(position, job)),
+            Some(subqueue) => {
+                subqueue.jobs.insert(position, job);
+            }
             None => tenant.subqueues.push(Subqueue { is_large, send_buffer, jobs: [(position, job)].into() }),
         }
     }
@@ -134,15 +136,17 @@ impl FairQueue {
     /// Returns `true` if issuing `permit` leaves at least one permit for other kinds of jobs. The
     /// kinds are the jobs of backlogged tenants, all large jobs, and each tenant's small jobs.
     fn may_issue(&self, permit: EvaluationPermit) -> bool {
-        let leaves_a_permit = |is_similar: &dyn Fn(&EvaluationPermit) -> bool| {
-            self.issued.iter().filter(|other| is_similar(other)).count() + 1 < self.permits_max
-        };
-        if permit.is_backlogged && !leaves_a_permit(&|other| other.is_backlogged) {
+        if permit.is_backlogged && !self.leaves_a_permit(|other| other.is_backlogged) {
             return false;
         }
-        leaves_a_permit(&|other| {
+        self.leaves_a_permit(|other| {
             other.is_large == permit.is_large && (permit.is_large || other.tenant == permit.tenant)
         })
+    }
+
+    /// Returns `true` if the jobs that match `is_similar` can take one more permit without having all of them.
+    fn leaves_a_permit(&self, is_similar: impl Fn(&EvaluationPermit) -> bool) -> bool {
+        self.issued.iter().filter(|other| is_similar(other)).count() + 1 < self.permits_max
     }
 
     /// Removes the next job for a permit that has already been issued.
@@ -178,8 +182,12 @@ impl FairQueue {
         let mut expired = Vec::new();
         for (id, tenant) in &mut self.tenants {
             for Subqueue { jobs, .. } in &mut tenant.subqueues {
-                let positions: Vec<_> =
-                    jobs.iter_mut().filter_map(|(position, job)| job.expire(now).then_some(*position)).collect();
+                let mut positions = Vec::new();
+                for (position, job) in jobs.iter_mut() {
+                    if job.expire(now) {
+                        positions.push(*position);
+                    }
+                }
                 expired.extend(positions.iter().filter_map(|position| jobs.remove(position)));
             }
             tenant.subqueues.retain(|subqueue| !subqueue.jobs.is_empty());
