@@ -164,12 +164,15 @@ impl Admission {
     /// # Errors
     /// Returns `overloaded` if the caller's other batches have used up its fair share.
     pub fn admit_batch(&self, caller: &Caller, items: usize) -> Result<Option<Permit>, Problem> {
-        let detail = "your unfinished batch requests have used up your share of the node's memory; retry when they \
-            have finished";
-        let overloaded = || Problem::new(Code::Overloaded, detail).retry_after_ms(200);
-        (items > 1)
-            .then(|| self.batched_actions.try_acquire(&holder_key(caller, None), items).ok_or_else(overloaded))
-            .transpose()
+        if items <= 1 {
+            return Ok(None);
+        }
+        let Some(permit) = self.batched_actions.try_acquire(&holder_key(caller, None), items) else {
+            let detail = "your unfinished batch requests have used up your share of the node's memory; retry when \
+                they have finished";
+            return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(200));
+        };
+        Ok(Some(permit))
     }
 }
 

@@ -174,8 +174,7 @@ impl Authorized {
         }
 
         let is_overloaded = outcome.is_err() && self.retry_after_ms().is_some();
-        let has_no_actions = || self.state.admissible_weight.load(Ordering::Relaxed) == 0;
-        if is_overloaded && has_no_actions() {
+        if is_overloaded && self.state.admissible_weight.load(Ordering::Relaxed) == 0 {
             self.admission.clock.sleep(EARLY_REJECTION_DELAY).await;
         }
         outcome

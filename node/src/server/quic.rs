@@ -265,11 +265,17 @@ fn identify_initial_caller(server: &QuicServer, connection: &Connection) -> Resu
 #[allow(clippy::disallowed_methods, reason = "the node's outermost layer looks at a connection from time to time")]
 async fn monitor_until_banned(Client { connection, permit, is_exempt_from_bans }: &Client, bans: &Bans) {
     let mut previous_frames = None;
-    let must_disconnect = || !is_exempt_from_bans.load(Ordering::Relaxed) && bans.is_banned(client_ip(connection));
-    while previous_frames.is_none() || !must_disconnect() {
+    loop {
+        if previous_frames.is_some()
+            && !is_exempt_from_bans.load(Ordering::Relaxed)
+            && bans.is_banned(client_ip(connection))
+        {
+            return;
+        }
+
         let stats = connection.stats();
         let stream_frames = Some(stats.frame_rx.stream + stats.frame_tx.stream);
-        let _busy = (stream_frames != previous_frames).then(|| permit.mark_busy());
+        let _busy = if stream_frames == previous_frames { None } else { Some(permit.mark_busy()) };
         previous_frames = stream_frames;
         tokio::time::sleep(IDLE_AFTER).await;
     }

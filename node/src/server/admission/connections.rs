@@ -42,6 +42,12 @@ enum Holder {
     Credential(Arc<str>),
 }
 
+impl Holder {
+    fn is_unauthenticated(&self) -> bool {
+        matches!(self, Self::Address(_))
+    }
+}
+
 /// Tracks the open connections of one listener and issues a permit for each.
 #[derive(Debug)]
 pub struct ConnectionTable {
@@ -231,15 +237,14 @@ impl Table {
     /// clients, because even a legitimate connection is unauthenticated until it presents a
     /// credential.
     fn select_victim(&self, permits_threshold: usize) -> Option<u64> {
-        let is_unauthenticated = |holder: &Holder| matches!(holder, Holder::Address(_));
-        let unauthenticated = self.holders.iter().filter(|(holder, _)| is_unauthenticated(holder));
+        let unauthenticated = self.holders.iter().filter(|(holder, _)| holder.is_unauthenticated());
         let prefer_unauthenticated = unauthenticated.map(|(_, usage)| usage.permits).sum::<usize>() > permits_threshold;
 
         let candidates = self.holders.iter().filter(|(holder, usage)| {
-            !usage.idle.is_empty() || (!is_unauthenticated(holder) && usage.permits > permits_threshold)
+            !usage.idle.is_empty() || (!holder.is_unauthenticated() && usage.permits > permits_threshold)
         });
         let (largest, usage) = candidates
-            .max_by_key(|(holder, usage)| (prefer_unauthenticated && is_unauthenticated(holder), usage.permits))?;
+            .max_by_key(|(holder, usage)| (prefer_unauthenticated && holder.is_unauthenticated(), usage.permits))?;
         usage.idle.values().next().copied().or_else(|| self.oldest_connection(largest))
     }
 
@@ -271,24 +276,23 @@ impl Table {
     ///   unauthenticated clients count as one.
     fn outruns_evictions(&self, id: u64) -> bool {
         let is_far_over_limit = self.unreleased_bytes > BUFFERED_BYTES_MAX * 3 / 2;
-        let was_evicted_last = |holder: &Holder| match (holder, &self.last_evicted) {
-            (Holder::Address(_), Some(Holder::Address(_))) => true,
-            (_, evicted) => Some(holder) == evicted.as_ref(),
-        };
         let Some(connection) = self.connections.get(&id) else { return false };
-        is_far_over_limit && connection.buffered_bytes > SMALL_BUFFER_BYTES_MAX && was_evicted_last(&connection.holder)
+        let was_evicted_last = match (&connection.holder, &self.last_evicted) {
+            (Holder::Address(_), Some(Holder::Address(_))) => true,
+            (holder, evicted) => Some(holder) == evicted.as_ref(),
+        };
+        is_far_over_limit && connection.buffered_bytes > SMALL_BUFFER_BYTES_MAX && was_evicted_last
     }
 
     /// Finds the client with the most buffered bytes, and returns its connection with the largest
     /// buffer. Unauthenticated clients are chosen first if together they use more than one eighth
     /// of the memory limit.
     fn largest_buffer(&self) -> Option<u64> {
-        let is_unauthenticated = |holder: &Holder| matches!(holder, Holder::Address(_));
-        let unauthenticated = self.holders.iter().filter(|(holder, _)| is_unauthenticated(holder));
+        let unauthenticated = self.holders.iter().filter(|(holder, _)| holder.is_unauthenticated());
         let prefer_unauthenticated =
             unauthenticated.map(|(_, usage)| usage.buffered_bytes).sum::<usize>() > BUFFERED_BYTES_MAX / 8;
         let (top_holder, _) = self.holders.iter().max_by_key(|(holder, usage)| {
-            (prefer_unauthenticated && is_unauthenticated(holder), usage.buffered_bytes)
+            (prefer_unauthenticated && holder.is_unauthenticated(), usage.buffered_bytes)
         })?;
         let top_holder_connections = self
             .connections

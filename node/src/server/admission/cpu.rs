@@ -252,8 +252,8 @@ impl CpuLimiter {
         let now = self.clock.now();
         // An account that would have had to wait half a tolerance ago has used more than half of
         // it.
-        let is_half_used = |key: &String| self.accounts.delay(key, now.saturating_sub(TOLERANCE / 2)).is_some();
-        self.is_enforced(account, now) && account.keys().iter().any(is_half_used)
+        let earlier = now.saturating_sub(TOLERANCE / 2);
+        self.is_enforced(account, now) && account.keys().iter().any(|key| self.accounts.delay(key, earlier).is_some())
     }
 
     /// Charges the CPU time `used` by a request, minus the free allowance for its actions. `weight`
@@ -285,8 +285,10 @@ pub fn is_padded(used: Duration, weight: u32) -> bool {
 /// Estimates the CPU time of an uncompressed decision request of `bytes` bytes. Returns `None` if the
 /// request is so large that it must be measured.
 pub fn estimate(bytes: usize) -> Option<Duration> {
-    (bytes <= SMALL_REQUEST_BYTES_MAX)
-        .then(|| SMALL_REQUEST_BASE_TIME + Duration::from_nanos(bytes as u64 * PARSE_BYTE_NS))
+    if bytes > SMALL_REQUEST_BYTES_MAX {
+        return None;
+    }
+    Some(SMALL_REQUEST_BASE_TIME + Duration::from_nanos(bytes as u64 * PARSE_BYTE_NS))
 }
 
 /// Estimates the CPU time needed to receive a request and send a response of `bytes` bytes.

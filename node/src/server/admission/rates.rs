@@ -43,7 +43,10 @@ impl ActionRateLimiter {
     /// Creates limiters that allow each tenant a [`weight`] of `per_second` per second. Returns `None`
     /// for 0, which means no limit.
     pub fn new(per_second: u32, clock: Arc<dyn Clock>) -> Option<Self> {
-        (per_second > 0).then(|| Self { per_second, clock, queues: Mutex::default() })
+        if per_second == 0 {
+            return None;
+        }
+        Some(Self { per_second, clock, queues: Mutex::default() })
     }
 
     /// Waits until the tenant's rate allows all `actions`, but at most for `wait_max`. Returns how many

@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use nethical_cluster::decide::scheduler::SMALL_BYTES_MAX;
+use nethical_cluster::decide::scheduler::{SMALL_BYTES_MAX, Scheduler};
 use nethical_protocol::action::{Action, Cost};
 use nethical_protocol::api::RequestOutcomes;
 use nethical_protocol::control::caller::{Permission, forbidden};
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::decision::dry_run::DryRunAnswer;
 use nethical_protocol::error::{Class, Code, Problem};
-use nethical_protocol::ids::GroupId;
+use nethical_protocol::ids::{GroupId, KeyedId};
 use nethical_protocol::media::Media;
 use nethical_protocol::request::{Mode, extract_user};
 use nethical_protocol::topology::Addresses;
@@ -81,11 +81,7 @@ impl Authorized {
         parse: impl FnOnce(&[String]) -> T + Send + 'static,
     ) -> Result<(T, Duration), Problem> {
         let bytes: usize = texts.iter().map(String::len).sum();
-        let queue = self.admission.batch_queue.as_ref().filter(|_| bytes > SMALL_BYTES_MAX).and_then(|queue| {
-            let tenant = queue.control_cache.view().tenant(self.caller.tenant.as_deref()?)?.id;
-            Some((&queue.scheduler, tenant))
-        });
-        let Some((scheduler, tenant)) = queue else { return Ok((parse(&texts), Duration::ZERO)) };
+        let Some((scheduler, tenant)) = self.parse_queue(bytes) else { return Ok((parse(&texts), Duration::ZERO)) };
 
         let count = texts.len();
         let request = self.clone();
@@ -105,6 +101,17 @@ impl Authorized {
         // The credential may have been revoked during the wait.
         self.service.check_not_revoked(&self.caller)?;
         Ok(parsed)
+    }
+
+    /// Returns the scheduler and the tenant under which a batch of `bytes` bytes waits to be parsed.
+    /// Returns `None` if the batch is small, or if the caller does not belong to a known tenant.
+    fn parse_queue(&self, bytes: usize) -> Option<(&Scheduler, KeyedId)> {
+        if bytes <= SMALL_BYTES_MAX {
+            return None;
+        }
+        let queue = self.admission.batch_queue.as_ref()?;
+        let tenant = queue.control_cache.view().tenant(self.caller.tenant.as_deref()?)?.id;
+        Some((&queue.scheduler, tenant))
     }
 
     /// Records that a batch of `count` items has waited too long to be parsed, and returns its error.
@@ -158,7 +165,9 @@ impl Authorized {
         let results_by_batch: Vec<Vec<ItemResult>> = if let Some(overloaded) = permit.as_ref().err() {
             // No permit covers this batch, so keep only its ids during the delay. They are about as large
             // as the request's body, which the listener counts.
-            sub_batches.values_mut().for_each(|sub_batch| sub_batch.actions = Vec::new());
+            for sub_batch in sub_batches.values_mut() {
+                sub_batch.actions = Vec::new();
+            }
             self.admission.clock.sleep(response_time_min(total - results.len(), total, deadline)).await;
             sub_batches.iter().map(|((_, mode), sub_batch)| sub_batch.fail_all(*mode, overloaded)).collect()
         } else {
@@ -212,8 +221,9 @@ impl Authorized {
                     // Most batches have a single tenant and mode, so preallocate only the first
                     // sub-batch.
                     let size = if batch.sub_batches.is_empty() { total - position } else { 0 };
-                    let empty = || SubBatch { actions: Vec::with_capacity(size), item_ids: Vec::with_capacity(size) };
-                    let sub_batch = batch.sub_batches.entry((action.tenant.clone(), mode)).or_insert_with(empty);
+                    let sub_batch = batch.sub_batches.entry((action.tenant.clone(), mode)).or_insert_with(|| {
+                        SubBatch { actions: Vec::with_capacity(size), item_ids: Vec::with_capacity(size) }
+                    });
                     sub_batch.item_ids.push((position, action.request_id.clone(), action.agent.clone()));
                     sub_batch.actions.push(action);
                 }
@@ -300,7 +310,8 @@ impl Authorized {
         check(action)?;
 
         let has_reservation = action.cost.iter().any(|cost| cost.ttl_s > 0);
-        action.owner = has_reservation.then(|| self.caller.reservation_owner()).flatten().unwrap_or_default();
+        action.owner =
+            if has_reservation { self.caller.reservation_owner().unwrap_or_default() } else { String::new() };
         self.check_agent(action)?;
         action.user = extract_user(&action.context_json)?;
         // The result of a self-reported action stays self-reported, whoever submits it.

@@ -69,7 +69,6 @@ pub async fn identify(server: &HttpServer, route: &Route, request: &Parts) -> Re
 
     let settings = &server.admission.settings;
     let names = certificate_names(request);
-    let is_placeholder = |token: &str| !token.is_empty() && !looks_like_credential(server, token);
     let identified = match bearer_token(&request.headers)? {
         None if names.is_empty() => Ok(identify_by_address(settings, request)),
         None => {
@@ -82,13 +81,18 @@ pub async fn identify(server: &HttpServer, route: &Route, request: &Parts) -> Re
         Some(credential) => match identify_by_credential(server, credential, may_be_stale).await {
             // Some clients always send a bearer token, even if it is only a placeholder. A
             // development cluster ignores a token that does not look like a credential.
-            Err(_) if !settings.requires_credentials && is_placeholder(credential) => {
+            Err(_) if !settings.requires_credentials && is_placeholder(server, credential) => {
                 Ok(identify_by_address(settings, request))
             }
             identified => identified,
         },
     };
     identified.map(Arc::new)
+}
+
+/// Returns `true` if a bearer token is neither empty nor in the format of a credential.
+fn is_placeholder(server: &HttpServer, token: &str) -> bool {
+    !token.is_empty() && !looks_like_credential(server, token)
 }
 
 /// Authenticates the credential that a user logs in with.
@@ -143,7 +147,10 @@ fn session_secret(server: &HttpServer, route: &Route, request: &Parts) -> Option
     let may_use_session = !matches!(route.permission, Some(Permission::Decide | Permission::Assert))
         && !ROUTES_WITHOUT_SESSION.contains(&route.name)
         && !is_proxied(&request.headers);
-    may_use_session.then(|| server.cookies.session(&request.headers)).flatten()
+    if !may_use_session {
+        return None;
+    }
+    server.cookies.session(&request.headers)
 }
 
 /// Returns `true` if the request comes from a reverse proxy that is asking whether to forward a
@@ -187,14 +194,12 @@ pub fn bearer_token(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
         return Ok(None);
     };
     let bearer = authorization.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-    let refuse = || {
-        Problem::new(
-            Code::Unauthenticated,
-            "the Authorization header has an unsupported format; send the \
-        credential as `Authorization: Bearer KEY`",
-        )
+    let Some((_, token)) = bearer else {
+        let detail =
+            "the Authorization header has an unsupported format; send the credential as `Authorization: Bearer KEY`";
+        return Err(Problem::new(Code::Unauthenticated, detail));
     };
-    Ok(Some(bearer.ok_or_else(refuse)?.1.trim()))
+    Ok(Some(token.trim()))
 }
 
 /// Identifies the caller of a request that has no credential by its source address.

@@ -190,7 +190,6 @@ impl Call {
     /// # Errors
     /// Returns `malformed-request`, `unsupported-media-type` or `too-large`.
     pub async fn new(admitted: AdmittedRequest, mut parts: Parts, body: Vec<u8>) -> Result<Self, Problem> {
-        let refuse = |detail| Problem::new(Code::MalformedRequest, detail);
         let AdmittedRequest { bound_route, api } = admitted;
         let connection_info: ConnectionInfo = parts.extensions.remove().expect("the listener attaches the connection");
         let route = bound_route.route;
@@ -202,20 +201,21 @@ impl Call {
         let mut params = Vec::new();
         if route.path.contains('{') {
             let raw = RawPathParams::from_request_parts(&mut parts, &()).await;
-            let raw = raw.map_err(|error| refuse(error.body_text()))?;
+            let raw = raw.map_err(|error| Problem::new(Code::MalformedRequest, error.body_text()))?;
             params.extend(raw.iter().map(|(name, value)| (name.to_owned(), value.to_owned())));
         }
 
         let mut websocket_upgrade = None;
         if parts.headers.get(UPGRADE).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"websocket")) {
             let upgrade = WebSocketUpgrade::from_request_parts(&mut parts, &()).await;
-            websocket_upgrade = Some(upgrade.map_err(|error| refuse(error.body_text())));
+            websocket_upgrade = Some(upgrade.map_err(|error| Problem::new(Code::MalformedRequest, error.body_text())));
         }
 
         let (body, grpc_message) = if route.body == BodyKind::Grpc { (Vec::new(), body) } else { (body, Vec::new()) };
         let body = String::from_utf8(body).map_err(|error| {
             let offset = error.utf8_error().valid_up_to();
-            refuse(format!("the request body is not valid UTF-8: invalid byte at offset {offset}"))
+            let detail = format!("the request body is not valid UTF-8: invalid byte at offset {offset}");
+            Problem::new(Code::MalformedRequest, detail)
         })?;
         if route.body != BodyKind::Text && !body.is_empty() {
             check_json_type(&parts.headers, route)?;
@@ -278,14 +278,7 @@ impl Call {
     /// Refuses a body that would need far more memory as a parsed JSON tree than it does as text.
     pub fn check_size(&self) -> Result<(), Problem> {
         // Estimate the number of values from the punctuation, without parsing the body.
-        let values_at = |byte: u8| -> usize {
-            match byte {
-                b',' | b':' | b'[' => 1,
-                b'{' => 8,
-                _ => 0,
-            }
-        };
-        let values: usize = self.body.bytes().map(values_at).sum();
+        let values: usize = self.body.bytes().map(estimated_values).sum();
         if values > VALUES_MAX + self.body.len() / 8 {
             return Err(Problem::new(
                 Code::TooLarge,
@@ -310,6 +303,15 @@ impl Call {
             let preference: String = preference.chars().filter(|c| !c.is_whitespace() && *c != '"').collect();
             preference.eq_ignore_ascii_case("status=strict")
         })
+    }
+}
+
+/// Returns the number of JSON values that one byte of a body counts as.
+fn estimated_values(byte: u8) -> usize {
+    match byte {
+        b',' | b':' | b'[' => 1,
+        b'{' => 8,
+        _ => 0,
     }
 }
 

@@ -181,8 +181,8 @@ async fn observe_result(call: &Call, decision_id: DecisionId, content: &RawValue
 fn observation_to_action(body: &str) -> Result<String, Problem> {
     let mut fields = JsonFields::parse("", body)?;
     // Accept an explicit `"content": null`, which is the result of a tool that returns nothing.
-    let null = fields.remaining().iter().any(|(name, _)| name == "content").then_some(RawValue::NULL);
-    let content = fields.take("content").or(null);
+    let has_content = fields.remaining().iter().any(|(name, _)| name == "content");
+    let content = if has_content { Some(fields.take("content").unwrap_or(RawValue::NULL)) } else { None };
     let source = fields.take("source");
     let from: Option<String> = fields.read("from")?;
     let from = from.unwrap_or_else(|| "external".to_owned());
@@ -223,9 +223,6 @@ pub async fn outcome(call: Call) -> HandlerResult {
         release: bool,
         content: Option<Box<RawValue>>,
     }
-    let invalid = |reason: &str| {
-        Problem::new(Code::MalformedRequest, format!("invalid report of the action's outcome: {reason}"))
-    };
     let decision_id: DecisionId = call.parse_param("decision_id")?;
     call.check_fields()?;
     let body: OutcomeRequest = serde_json::from_str(&call.body).map_err(|error| malformed("", &error))?;
@@ -236,26 +233,36 @@ pub async fn outcome(call: Call) -> HandlerResult {
         (false, false, Some(content)) => return observe_result(&call, decision_id, &content).await,
         (false, true, None) => ActionOutcome::Released,
         (true, false, None) => {
-            let to_counted_units = |(unit, raw): (String, Box<RawValue>)| -> Result<(String, u64), Problem> {
-                let amount = money::parse_cost(&unit, raw.get().trim_matches('"'))?;
-                Ok((money::base_unit(&unit).into_owned(), amount))
-            };
             if body.usage.is_some() && body.usage_format.is_none() {
                 let formats = UsageFormat::ALL.map(UsageFormat::as_str).join(", ");
-                return Err(invalid(&format!("`usage` requires `usage_format`, which is one of {formats}")));
+                return Err(invalid_outcome(&format!("`usage` requires `usage_format`, which is one of {formats}")));
             }
+            let used = body.used.unwrap_or_default();
             let usage = body.usage.zip(body.usage_format);
             ActionOutcome::reported(UsageReport {
-                used: body.used.unwrap_or_default().into_iter().map(to_counted_units).collect::<Result<_, _>>()?,
+                used: used.iter().map(|(unit, raw)| parse_used(unit, raw)).collect::<Result<_, _>>()?,
                 usage: usage.map(|(raw, format)| ProviderUsage { format, json: raw.get().to_owned() }),
                 model: body.model.unwrap_or_default(),
                 service_tier: body.service_tier.unwrap_or_default(),
                 is_estimated,
             })?
         }
-        _ => return Err(invalid("send either the usage (`usage`, `used` or `estimated`), `release` or `content`")),
+        _ => {
+            let reason = "send either the usage (`usage`, `used` or `estimated`), `release` or `content`";
+            return Err(invalid_outcome(reason));
+        }
     };
     Reply::json(&call.api.settle(decision_id, outcome).await?)
+}
+
+fn invalid_outcome(reason: &str) -> Problem {
+    Problem::new(Code::MalformedRequest, format!("invalid report of the action's outcome: {reason}"))
+}
+
+/// Parses a reported amount, and converts it to its base unit, such as `usd_micros` for `usd`.
+fn parse_used(unit: &str, raw: &RawValue) -> Result<(String, u64), Problem> {
+    let amount = money::parse_cost(unit, raw.get().trim_matches('"'))?;
+    Ok((money::base_unit(unit).into_owned(), amount))
 }
 
 /// Submits one decoded request for a decision.

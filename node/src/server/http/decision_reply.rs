@@ -152,7 +152,10 @@ fn verdict_reply<'a>(fields: impl Into<VerdictFields<'a>>, strict: bool, body: &
 /// do not deny actions.
 fn automatic_quarantine_rule(fields: VerdictFields<'_>) -> Option<&str> {
     let rule = fields.reasons.iter().find(|reason| reason.code == "automatic-hold")?;
-    (fields.state == AgentStatus::Quarantined).then_some(rule.detail.as_str())
+    if fields.state != AgentStatus::Quarantined {
+        return None;
+    }
+    Some(&rule.detail)
 }
 
 /// Builds the response for a batch, with the results in request order.
@@ -189,12 +192,9 @@ fn with_quota_headers(mut reply: Reply, fields: VerdictFields<'_>) -> Reply {
     let wait_s = fields.retry_after_ms.map(retry_after_s);
     let enforced: Vec<&QuotaState> = fields.quota.iter().filter(|quota| quota.mode.is_enforce()).collect();
     if !enforced.is_empty() {
-        let join = |write: &dyn Fn(&QuotaState) -> String| {
-            enforced.iter().map(|state| write(state)).collect::<Vec<_>>().join(", ")
-        };
-        reply = reply
-            .header("ratelimit", &join(&|quota| rate_limit_item(quota, wait_s)))
-            .header("ratelimit-policy", &join(&rate_limit_policy_item));
+        let limits: Vec<String> = enforced.iter().map(|quota| rate_limit_item(quota, wait_s)).collect();
+        let policies: Vec<String> = enforced.iter().map(|quota| rate_limit_policy_item(quota)).collect();
+        reply = reply.header("ratelimit", &limits.join(", ")).header("ratelimit-policy", &policies.join(", "));
     }
     reply.retry_after(fields.retry_after_ms)
 }
@@ -205,7 +205,13 @@ fn with_quota_headers(mut reply: Reply, fields: VerdictFields<'_>) -> Reply {
 /// For an exceeded limit, `t` is capped at the `Retry-After` value, because the IETF draft gives
 /// that header precedence.
 fn rate_limit_item(quota: &QuotaState, wait_s: Option<u64>) -> String {
-    let reset_s = quota.reset_s.into_iter().chain(wait_s.filter(|_| quota.violated)).min();
+    let mut reset_s = quota.reset_s;
+    if quota.violated
+        && let Some(wait_s) = wait_s
+    {
+        reset_s = Some(reset_s.map_or(wait_s, |reset_s| reset_s.min(wait_s)));
+    }
+
     let item = format!("{};r={}", structured_field_string(&quota.limit), quota.remaining.min(FIELD_INTEGER_MAX));
     match reset_s {
         None => item,

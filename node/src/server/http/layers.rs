@@ -283,18 +283,20 @@ async fn read_body_and_handle(admitted: AdmittedRequest, request: Request) -> Ha
     // Refuse a body on a route that accepts none. Otherwise the route would silently ignore a body
     // such as `{"dry_run": true}`, and make a real change.
     if route.body == BodyKind::None && route.permission.is_some() && route.method != "GET" {
-        let is_empty = |bytes: &[u8]| matches!(bytes.trim_ascii(), b"" | b"{}" | b"null");
         let read = tokio::time::timeout(server.options.body_timeout, axum::body::to_bytes(body, 16)).await;
-        if !read.is_ok_and(|bytes| bytes.is_ok_and(|bytes| is_empty(&bytes))) {
+        let is_empty = matches!(read, Ok(Ok(bytes)) if matches!(bytes.trim_ascii(), b"" | b"{}" | b"null"));
+        if !is_empty {
             return Err(malformed(format!("{} {} does not accept a request body", route.method, route.path)));
         }
     } else if route.body != BodyKind::None {
         let bytes_max = body_limit(server, route) + if has_room_for_media(route) { MEDIA_BYTES_MAX } else { 0 };
         check_body_headers(&parts.headers, bytes_max)?;
         let timeout = server.options.body_timeout;
-        let timed_out = |_| malformed(format!("the request body was not received within {} ms", timeout.as_millis()));
         let collected = collect_body(body, bytes_max, server, &api.caller, &mut memory_permit);
-        bytes = tokio::time::timeout(timeout, collected).await.map_err(timed_out)??;
+        let Ok(received) = tokio::time::timeout(timeout, collected).await else {
+            return Err(malformed(format!("the request body was not received within {} ms", timeout.as_millis())));
+        };
+        bytes = received?;
         // Wait again until the caller has CPU time available. Otherwise many requests that were
         // admitted together would all be parsed at once.
         api.throttle().await?;

@@ -66,8 +66,11 @@ pub(super) async fn run(server: QuicServer, client: Arc<Client>, mut send: SendS
             frame = frames.next(), if in_flight.len() < FRAMES_IN_FLIGHT_MAX => match frame {
                 Some(Ok(frame)) => {
                     let api = stream_caller.lock().api.next_request();
-                    let identified =
-                        (frame.kind == KIND_IDENTIFY).then(|| identify(&server, &client, &frame, &stream_caller));
+                    let identified = if frame.kind == KIND_IDENTIFY {
+                        Some(identify(&server, &client, &frame, &stream_caller))
+                    } else {
+                        None
+                    };
                     // Check the client's address against the block list for every frame. A QUIC
                     // connection can migrate to a new address, and a new API key can change whether
                     // the caller is exempt.
@@ -204,7 +207,7 @@ async fn handle_frame(
     let span = if frame.kind == KIND_DECIDE { traces::request(&Default::default()) } else { Span::none() };
     // A frame has no request id.
     api.set_correlation_id("");
-    let estimate = cpu::estimate(frame.body.len()).filter(|_| frame.kind == KIND_DECIDE);
+    let estimate = if frame.kind == KIND_DECIDE { cpu::estimate(frame.body.len()) } else { None };
     let outcome = api.run(estimate, api.parse(frame.body.len(), pin!(work))).instrument(span).await;
     let bytes = match outcome {
         Ok((kind, body)) => encode_frame(kind, frame.number, &body),
@@ -219,15 +222,11 @@ async fn settle(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
     let SettleV1 { deadline_ms, decision, outcome } =
         SettleV1::from_bytes(&frame.body).map_err(|error| malformed_body("a SettleV1", error))?;
     let deadline = submit::deadline(Some(deadline_ms).filter(|ms| *ms > 0));
-    let settled = tokio::time::timeout(deadline, api.settle(decision, outcome.checked()?)).await;
-    let timed_out = |_| {
-        Problem::new(
-            Code::OutcomeUnknown,
-            "the report of the action's actual usage timed out, but may still be \
-            applied; resend it unchanged",
-        )
+    let Ok(settled) = tokio::time::timeout(deadline, api.settle(decision, outcome.checked()?)).await else {
+        let detail = "the report of the action's actual usage timed out, but may still be applied; resend it unchanged";
+        return Err(Problem::new(Code::OutcomeUnknown, detail));
     };
-    Ok(SettledV1 { settlement: settled.map_err(timed_out)?? }.to_bytes())
+    Ok(SettledV1 { settlement: settled? }.to_bytes())
 }
 
 /// Decides the actions in a frame, and returns the body of the response.
