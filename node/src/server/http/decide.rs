@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use nethical_client::request::{Decoded, decode_any, decode_for, id_in, refused, split_batch};
@@ -13,7 +13,7 @@ use nethical_protocol::decision::dry_run::DryRunResult;
 use nethical_protocol::decision::usage::{ProviderUsage, UsageFormat, UsageReport};
 use nethical_protocol::decision::{ActionOutcome, Decision, ItemAnswer, Settlement};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::fields::{JsonFields, malformed, unknown_name_error};
+use nethical_protocol::fields::{JsonField, JsonFields, malformed, unknown_name_error};
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::message::LEADER_HEADER;
 use nethical_protocol::request::schema::{BatchRequest, DecisionRequest, Observation};
@@ -134,16 +134,16 @@ fn with_leader_header<'a>(reply: Reply, call: &Call, answers: impl IntoIterator<
 /// with its source. The response is a decision. If the observation is denied, the content should
 /// not reach the model.
 pub async fn observation(call: Call) -> HandlerResult {
-    observe(&call, &call.body, false).await
+    let decoded = match observation_to_action(&call.body) {
+        Ok(action_json) => decode_for(&action_json, Strictness::Native, call.caller_tenant()),
+        Err(problem) => refused(id_in(&call.body), problem),
+    };
+    observe(&call, decoded, false).await
 }
 
-/// Decides the observation in the JSON text `body`. `is_self_reported` marks it as the result of an
-/// action that an agent reported itself.
-async fn observe(call: &Call, body: &str, is_self_reported: bool) -> HandlerResult {
-    let mut decoded = match observation_to_action(body) {
-        Ok(action_json) => decode_for(&action_json, Strictness::Native, call.caller_tenant()),
-        Err(problem) => refused(id_in(body), problem),
-    };
+/// Decides an observation. `is_self_reported` marks it as the result of an action that an agent
+/// reported itself.
+async fn observe(call: &Call, mut decoded: Decoded, is_self_reported: bool) -> HandlerResult {
     if let Ok(action) = &mut decoded.item {
         action.is_self_reported = is_self_reported;
     }
@@ -159,21 +159,32 @@ async fn observe(call: &Call, body: &str, is_self_reported: bool) -> HandlerResu
 /// The observation inherits the action's data subject and user. An unverified user stays unverified.
 async fn observe_result(call: &Call, decision_id: DecisionId, content: &RawValue) -> HandlerResult {
     let action = call.api.action_of(decision_id).await?;
-    let names =
-        [("tenant", action.tenant), ("agent_id", action.agent), ("session", action.session), ("source", action.name)];
-    let non_empty = names.into_iter().filter(|(_, text)| !text.is_empty());
-    // Build the body as text, so that `content` is passed on exactly as it was received.
-    let mut fields: Vec<String> =
-        non_empty.map(|(name, text)| format!(r#""{name}":{}"#, serde_json::Value::from(text))).collect();
+    let mut values = Vec::new();
+    for (name, text) in [("tenant", &action.tenant), ("agent_id", &action.agent), ("session", &action.session)] {
+        if !text.is_empty() {
+            values.push((name, to_raw_json(text)));
+        }
+    }
 
     if let Some(data_subject) = call.api.service.data_subject_of(decision_id).await? {
         let mut context = serde_json::json!({ "data_subject": data_subject });
         if !action.user.is_empty() {
             context["user"] = call.api.service.user_of(decision_id, action.user).await?.into();
         }
-        fields.push(format!(r#""context":{context}"#));
+        values.push(("context", to_raw_json(&context)));
     }
-    observe(call, &format!(r#"{{{},"content":{content}}}"#, fields.join(",")), action.is_self_reported).await
+
+    let fields: Vec<JsonField<'_>> = values.iter().map(|(name, raw)| (Cow::Borrowed(*name), &**raw)).collect();
+    let source = if action.name.is_empty() { None } else { Some(to_raw_json(&action.name)) };
+    let decoded = match build_action(&fields, source.as_deref(), "external", Some(content)) {
+        Ok(action_json) => decode_for(&action_json, Strictness::Native, call.caller_tenant()),
+        Err(problem) => refused(None, problem),
+    };
+    observe(call, decoded, action.is_self_reported).await
+}
+
+fn to_raw_json(value: &impl Serialize) -> Box<RawValue> {
+    serde_json::value::to_raw_value(value).expect("strings and JSON values can be serialised")
 }
 
 /// Converts an observation request, `{source, from, content, …}`, into an action of kind
@@ -189,14 +200,24 @@ fn observation_to_action(body: &str) -> Result<String, Problem> {
     if !matches!(from.as_str(), "user" | "external" | "tool_description") {
         return Err(unknown_name_error("origin", &from, "from", &["user", "external", "tool_description"]));
     }
+    build_action(fields.remaining(), source, &from, content)
+}
 
+/// Builds the decision request for an observation. `other_fields` and `content` are passed on exactly
+/// as they were received. `from` must be a valid origin.
+fn build_action(
+    other_fields: &[JsonField<'_>],
+    source: Option<&RawValue>,
+    from: &str,
+    content: Option<&RawValue>,
+) -> Result<String, Problem> {
     let args = format!(r#"{{"from":"{from}","content":{}}}"#, content.map_or("null", RawValue::get));
     let args: &RawValue = serde_json::from_str(&args).map_err(|error| malformed("content", &error))?;
     let kind: &RawValue = serde_json::from_str(r#""observation""#).expect("it is JSON");
     // If `source` is missing, `kind` stands in for it until the error is returned below.
     let action_fields = [("kind", kind), ("name", source.unwrap_or(kind)), ("args", args)]
         .map(|(name, raw)| (Cow::Borrowed(name), raw));
-    let text = to_json_object(&[fields.remaining(), &action_fields].concat());
+    let text = to_json_object(&[other_fields, &action_fields].concat());
 
     let missing = [("content", content), ("source", source)].into_iter().find(|(_, value)| value.is_none());
     match missing {
