@@ -14,12 +14,13 @@ use crate::error::{Code, Problem};
 use crate::ids::{ControlRevision, DecisionId};
 use crate::is_default;
 use crate::limits::COSTS_PER_ACTION_MAX;
-use crate::schema;
 use crate::taxonomy::ClassifiedFinding;
 
+mod as_word;
 pub mod dry_run;
 pub mod usage;
 
+use as_word::AsWord;
 use usage::UsageReport;
 
 string_enum! {
@@ -269,6 +270,33 @@ pub struct Reservation {
     pub expires_at_ns: u64,
 }
 
+string_enum! {
+    // Snapshots and audit records store the position of a variant, so add new ones at the end.
+    /// The state of an approval.
+    pub enum ApprovalState {
+        /// The approval is waiting for an approver.
+        Pending = "pending",
+        /// The agent may perform the action once.
+        Approved = "approved",
+        /// The approver has denied the action.
+        Denied = "denied",
+        /// The approval was not answered in time, or was approved but not used in time.
+        Expired = "expired",
+        /// The approval has allowed its action.
+        Used = "used",
+        /// The approval is no longer needed, because the agent's user has answered the approval prompt
+        /// directly, outside Nethical.
+        Closed = "closed",
+    }
+}
+
+impl ApprovalState {
+    /// Returns `true` if the approval is pending or approved, so that its state can still change.
+    pub fn is_open(self) -> bool {
+        matches!(self, Self::Pending | Self::Approved)
+    }
+}
+
 /// The approval that a decision is waiting for or has used.
 #[skip_serializing_none]
 #[derive(
@@ -279,8 +307,8 @@ pub struct ApprovalRef {
     /// has approved the action, submit the same action again with a new request id.
     pub id: DecisionId,
     /// `pending` if the action is waiting for the approval, or `used` if this decision used it.
-    #[schema(value_type = schema::ApprovalState)]
-    pub state: String,
+    #[rkyv(with = AsWord)]
+    pub state: ApprovalState,
     /// Time at which the approval expires according to the partition's log, in nanoseconds since
     /// the Unix epoch. Present only if this decision created the approval.
     pub expires_at_ns: Option<u64>,
@@ -359,6 +387,18 @@ impl ActionOutcome {
     }
 }
 
+string_enum! {
+    /// How a reservation was settled.
+    pub enum SettlementState {
+        /// The usage was charged.
+        Committed = "committed",
+        /// Nothing was used.
+        Released = "released",
+        /// The reservation had already expired, and the reported usage has replaced its charge.
+        Late = "late",
+    }
+}
+
 /// The result of settling a reservation.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
@@ -369,8 +409,8 @@ pub struct Settlement {
     /// The result is `committed` if the usage was charged, `released` if nothing was used, or
     /// `late` if the reservation had already expired. An expired reservation has already been
     /// charged, so a `late` settlement replaces that charge with the reported usage.
-    #[schema(value_type = schema::SettlementState)]
-    pub state: String,
+    #[rkyv(with = AsWord)]
+    pub state: SettlementState,
     /// The final amounts charged for the reserved costs, by unit.
     #[serde(default)]
     pub charged: std::collections::BTreeMap<String, u64>,

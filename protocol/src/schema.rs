@@ -51,17 +51,12 @@ words! {
         SybilProbing, CoordinatedAttack, DistributedReconnaissance, LockstepAgents, PayloadEntropyShift,
         HookBypassed, Tampering
     }
-    ApprovalState { Pending, Approved, Denied, Expired, Used, Closed }
     BodyState { Erased, Expired, Unavailable, Corrupt }
-    BundleState { Active, Previous, Stored }
     EntryKind {
         Decision, Control, HoldPlaced, HoldLifted, EraOpened, ReservationEnded, ApprovalDecided, DenialsRepeated,
         SubjectsErased, Notice, Charge, TargetsChanged
     }
-    ErasureState { Preview, Pending, Erasing, Erased }
     LimitPlan { Standard, Premium }
-    SettlementState { Committed, Released, Late }
-    SigningKeyState { Distributing, Current, Overlapping, Retiring, Retired }
     SortOrder { Desc, Asc }
     StorageTier { Hot, Warm, Cold, Archive }
     SubjectKind { Agent, Person, Tenant }

@@ -13,6 +13,7 @@
 use imbl::OrdSet;
 
 use nethical_protocol::action::ActionKind;
+use nethical_protocol::decision::ApprovalState;
 use nethical_protocol::ids::{KeyedId, Slot};
 use nethical_protocol::limits::{
     APPROVAL_RETENTION_S, APPROVALS_PENDING_PER_USER_MAX, APPROVALS_PER_AGENT_MAX, APPROVALS_PER_GROUP_MAX,
@@ -22,7 +23,6 @@ use nethical_protocol::sometimes;
 
 use crate::agent::AgentKey;
 use crate::command::Requester;
-use crate::outcome::ApprovalState;
 use crate::sessions::SessionKey;
 use crate::share::{Counts, FairMap, TenantOwned};
 

@@ -2,7 +2,7 @@
 //! Refusing a command is a normal outcome, not an error.
 
 use nethical_protocol::charge::ChargeEffect;
-use nethical_protocol::decision::{AgentStatus, LimitMode, Verdict};
+use nethical_protocol::decision::{AgentStatus, ApprovalState, LimitMode, Verdict};
 use nethical_protocol::detector::DetectorFailure;
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, LimitNumber, Slot};
 
@@ -444,47 +444,6 @@ impl RuleNumber {
     /// Returns the rule's 1-based position in its rule set.
     pub fn position(self) -> u64 {
         self.0 & 0xff
-    }
-}
-
-/// State of an approval.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-#[repr(u8)]
-pub enum ApprovalState {
-    /// The approval is waiting for an approver.
-    Pending = 0,
-    /// The agent may perform the action once.
-    Approved = 1,
-    /// The approver has denied the action.
-    Denied = 2,
-    /// The approval was not answered in time, or was approved but not used in time.
-    Expired = 3,
-    /// The approval has allowed its action.
-    Used = 4,
-    /// The approval is no longer needed, because the agent's user has answered the approval prompt
-    /// directly, outside Nethical.
-    Closed = 5,
-}
-
-impl ApprovalState {
-    /// All variants. Snapshots and audit leaves encode a variant as its index in this array.
-    pub const ALL: [ApprovalState; 6] = [
-        ApprovalState::Pending,
-        ApprovalState::Approved,
-        ApprovalState::Denied,
-        ApprovalState::Expired,
-        ApprovalState::Used,
-        ApprovalState::Closed,
-    ];
-
-    /// Returns the name used in JSON.
-    pub fn as_str(self) -> &'static str {
-        ["pending", "approved", "denied", "expired", "used", "closed"][self as usize]
-    }
-
-    /// Returns `true` if the approval is pending or approved, so that its state can still change.
-    pub fn is_open(self) -> bool {
-        matches!(self, Self::Pending | Self::Approved)
     }
 }
 

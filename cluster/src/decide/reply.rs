@@ -20,8 +20,9 @@ use nethical_protocol::api::EventType;
 use nethical_protocol::control::{KeyPart, LimitKind};
 use nethical_protocol::decision::dry_run::DryRunResult;
 use nethical_protocol::decision::{
-    AgentStatus, AgentSummary, ApprovalRef, AuditPosition, Decision, LimitMode, Obligation, Observed, QuotaState,
-    Reason, Reservation, Revision, Risk, RiskFactor, SettledQuota, Settlement, Verdict, to_reset_s,
+    AgentStatus, AgentSummary, ApprovalRef, ApprovalState, AuditPosition, Decision, LimitMode, Obligation, Observed,
+    QuotaState, Reason, Reservation, Revision, Risk, RiskFactor, SettledQuota, Settlement, SettlementState, Verdict,
+    to_reset_s,
 };
 use nethical_protocol::detector::DetectorFailure;
 use nethical_protocol::error::{Code, Problem};
@@ -291,10 +292,16 @@ pub fn settlement_of(
     replayed: bool,
 ) -> Settlement {
     let log = LogId { group: GroupId(leaf.group), era: leaf.era };
+    let state = match ReservationOutcomeV1::ALL[usize::from(reservation.outcome).min(3)] {
+        ReservationOutcomeV1::Committed => SettlementState::Committed,
+        ReservationOutcomeV1::Released => SettlementState::Released,
+        // The leaf of an expiry is never passed here, because a settlement conflicts with it.
+        ReservationOutcomeV1::Expired | ReservationOutcomeV1::Late => SettlementState::Late,
+    };
     let quota = reservation.quota.iter();
     Settlement {
         decision_id: view.decision_id(log.group, reservation.decision_leaf_index),
-        state: ReservationOutcomeV1::ALL[usize::from(reservation.outcome).min(3)].as_str().to_owned(),
+        state,
         charged: reservation.costs.iter().map(|(unit, _, used)| (unit_name(units, *unit), *used)).collect(),
         estimated: reservation.estimated == 1,
         cost_source: reservation.cost_source(),
@@ -481,14 +488,14 @@ fn describe_budget_denial(view: &ControlView, decision: &DecisionLeaf, number: L
 /// decision's own audit leaf.
 fn approval_ref(log: LogId, leaf_index: u64, decision: &DecisionLeaf) -> Option<ApprovalRef> {
     let approval_in = |(kind, number): &(u8, u64)| match *kind {
-        reason::APPROVAL_OPENED => Some((leaf_index, "pending", Some(*number))),
-        reason::APPROVAL_PENDING => Some((*number, "pending", None)),
-        reason::APPROVED => Some((*number, "used", None)),
+        reason::APPROVAL_OPENED => Some((leaf_index, ApprovalState::Pending, Some(*number))),
+        reason::APPROVAL_PENDING => Some((*number, ApprovalState::Pending, None)),
+        reason::APPROVED => Some((*number, ApprovalState::Used, None)),
         _ => None,
     };
     let (leaf_index, state, expires_at_ns) = decision.reasons.iter().find_map(approval_in)?;
     let is_grantable = decision.flags.contains(DecisionFlags::GRANTABLE);
-    Some(ApprovalRef { id: DecisionId { log, leaf_index }, state: state.to_owned(), expires_at_ns, is_grantable })
+    Some(ApprovalRef { id: DecisionId { log, leaf_index }, state, expires_at_ns, is_grantable })
 }
 
 /// Describes the rules that a decision names. A rule whose bundle this node does not have is shown
@@ -533,7 +540,7 @@ mod tests {
         let log = LogId { group: GroupId(2), era: 1 };
         let decision = DecisionLeaf { reasons: vec![(reason::APPROVAL_PENDING, 5)], ..DecisionLeaf::default() };
         let shared = approval_ref(log, 9, &decision).expect("an approval");
-        assert_eq!((shared.id.to_string().as_str(), shared.state.as_str()), ("2.1.5", "pending"));
+        assert_eq!((shared.id.to_string().as_str(), shared.state), ("2.1.5", ApprovalState::Pending));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use nethical_protocol::api::{
     ApprovalQuery, ApprovalView, ApproveAction, ApproveRequest, ApproveTargetsRequest, DenyAction, DenyRequest,
     GetApproval, ListApprovals,
 };
+use nethical_protocol::decision::ApprovalState;
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::limits::TARGET_TTL_S_MAX;
 
@@ -151,7 +152,8 @@ pub async fn run(command: ApprovalCommand, format: Format) -> anyhow::Result<()>
 }
 
 async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
-    let state = Some(args.state).filter(|state| state != "any");
+    // The only other value that clap accepts is `any`, which means no filter.
+    let state = ApprovalState::from_word(&args.state);
     let PageArgs { tenant, cursor, limit, endpoint } = args.page;
     let query = ApprovalQuery {
         tenant,
@@ -185,14 +187,14 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
 
 /// Returns `true` if approving the action would also approve addresses.
 fn remembers_addresses(view: &ApprovalView) -> bool {
-    view.state == "pending" && view.addresses_to_remember().next().is_some()
+    view.state == ApprovalState::Pending && view.addresses_to_remember().next().is_some()
 }
 
 fn approval_row(view: &ApprovalView) -> [String; 7] {
     const ENCRYPTED: &str = "(encrypted)";
     row![
         view.id,
-        view.state,
+        view.state.as_str(),
         view.tenant.as_deref().unwrap_or(ENCRYPTED),
         view.agent.as_deref().unwrap_or(ENCRYPTED),
         view.summary.as_ref().map_or(ENCRYPTED, |summary| summary.text.as_str()),

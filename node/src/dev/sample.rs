@@ -29,7 +29,7 @@ use nethical_protocol::api::{
     QuarantineAgent, TenantQuery,
 };
 use nethical_protocol::control::TenantSpec;
-use nethical_protocol::decision::{ActionOutcome, Decision};
+use nethical_protocol::decision::{ActionOutcome, ApprovalState, Decision};
 use nethical_protocol::ids::DecisionId;
 
 use super::{DevCluster, NodeLayout};
@@ -177,7 +177,7 @@ impl Sample {
     /// for them any more.
     async fn deny_abandoned_approvals(&self, tenant: &Tenant) -> Option<()> {
         let tenant = Some(tenant.name.clone());
-        let state = Some("pending".to_owned());
+        let state = Some(ApprovalState::Pending);
         let query = ApprovalQuery { tenant, state, ..ApprovalQuery::default() };
         for approval in self.call(ListApprovals { query }).await?.approvals {
             let body = DenyRequest { approver: OPERATOR.to_owned(), reason: "the agent was restarted".to_owned() };
@@ -252,7 +252,9 @@ impl Sample {
         for _ in 0..POLLS_MAX {
             tokio::time::sleep(POLL_INTERVAL).await;
             match self.call(GetApproval { decision_id }).await {
-                Some(approval) if approval.state != "pending" => return approval.state == "approved",
+                Some(approval) if approval.state != ApprovalState::Pending => {
+                    return approval.state == ApprovalState::Approved;
+                }
                 Some(_) | None => {}
             }
         }

@@ -16,10 +16,10 @@ use metrics::gauge;
 use nethical_cluster::decide::replica::PartitionReplica;
 use nethical_cluster::reporting::stats::Stats;
 use nethical_ledger::ledger::Ledger;
-use nethical_ledger::outcome::ApprovalState;
 use nethical_ledger::quota::budget_state::budget_state;
 use nethical_protocol::api::BudgetState;
 use nethical_protocol::control::LimitKind;
+use nethical_protocol::decision::ApprovalState;
 
 use crate::telemetry::metrics::{APPROVALS_OLDEST_SECONDS, APPROVALS_WAITING, BUDGETS, HOLDS, QUARANTINED_AGENTS};
 

@@ -14,6 +14,7 @@ use nethical_protocol::action::Action;
 use nethical_protocol::api::{ApprovalView, RefusedCall, RequestOutcomes};
 use nethical_protocol::control::caller::{Caller, DEVELOPER};
 use nethical_protocol::control::{AckState, ControlAck, Proof};
+use nethical_protocol::decision::ApprovalState;
 use nethical_protocol::decision::*;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, LogId};
@@ -207,12 +208,12 @@ pub(crate) fn decision(request_id: &str) -> Decision {
     }
 }
 
-fn approval(id: DecisionId, state: &str) -> ApprovalView {
+fn approval(id: DecisionId, state: ApprovalState) -> ApprovalView {
     ApprovalView {
         user: None,
         user_message: None,
         id,
-        state: state.to_owned(),
+        state,
         tenant: Some("airline".into()),
         agent: Some("agent-1".into()),
         action: Some(Json::from_serializable(&json!({ "name": "pay", "resource": { "type": "bill", "id": "7" } }))),

@@ -5,10 +5,9 @@ use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use super::{ActionSummary, ApprovedTarget, RemoteHome, TaintSource, Target, TargetScope};
-use crate::decision::Reason;
+use crate::decision::{ApprovalState, Reason};
 use crate::ids::DecisionId;
 use crate::is_default;
-use crate::schema;
 
 operations! {
     "administration";
@@ -89,8 +88,7 @@ pub struct ApprovalQuery {
     /// Return only approvals that this person approved or denied. It requires `tenant`.
     pub approver: Option<String>,
     /// Return only approvals in this state.
-    #[schema(value_type = Option<schema::ApprovalState>)]
-    pub state: Option<String>,
+    pub state: Option<ApprovalState>,
     /// The cursor returned with the previous page.
     pub cursor: Option<String>,
     /// Maximum number of approvals to return, up to 200.
@@ -121,8 +119,7 @@ pub struct ApprovalView {
     /// The approval's id, which is the id of the decision that escalated the action.
     pub id: DecisionId,
     /// The approval's state: `pending`, `approved`, `denied`, `expired`, `used` or `closed`.
-    #[schema(value_type = schema::ApprovalState)]
-    pub state: String,
+    pub state: ApprovalState,
     /// The agent's tenant. Absent if this node cannot decrypt the body of the audit record.
     pub tenant: Option<String>,
     /// The agent that requested the action.

@@ -51,8 +51,7 @@ pub struct ErasureView {
     /// - `pending`: some partitions may still return the data.
     /// - `erasing`: the data can no longer be read, but an encryption key may remain on a disk.
     /// - `erased`: all encryption keys have been destroyed, except as described for `lost_records`.
-    #[schema(value_type = schema::ErasureState)]
-    pub state: String,
+    pub state: ErasureState,
     /// Partitions that have not completed the erasure.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub awaiting: Vec<PendingErasureStep>,
@@ -81,6 +80,22 @@ pub struct ErasureView {
     /// Whether the earlier erasure with this `id` left nothing to erase.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub already_erased: bool,
+}
+
+string_enum! {
+    /// The state of an erasure.
+    #[derive(Default)]
+    pub enum ErasureState {
+        /// This is the result of a dry run, and nothing was erased.
+        #[default]
+        Preview = "preview",
+        /// Some partitions may still return the data.
+        Pending = "pending",
+        /// The data can no longer be read, but an encryption key may remain on a disk.
+        Erasing = "erasing",
+        /// All encryption keys have been destroyed.
+        Erased = "erased",
+    }
 }
 
 /// A legal hold that prevents an erasure.

@@ -7,7 +7,6 @@ use utoipa::ToSchema;
 
 use crate::error::{Code, Problem};
 use crate::limits::SIGNING_KEY_OVERLAP_S_DEFAULT;
-use crate::schema;
 
 operations! {
     "audit";
@@ -54,6 +53,22 @@ pub struct VerifierKeys {
     pub cosigner_keys: Vec<CosignerKeyView>,
 }
 
+string_enum! {
+    /// The state of a signing key or a cosigning key.
+    pub enum SigningKeyState {
+        /// The key is being distributed to the nodes, and does not sign yet.
+        Distributing = "distributing",
+        /// The key is the newest one that signs.
+        Current = "current",
+        /// The key still signs alongside its successor.
+        Overlapping = "overlapping",
+        /// The key no longer signs, but at least one node still stores the private key.
+        Retiring = "retiring",
+        /// The key no longer signs.
+        Retired = "retired",
+    }
+}
+
 /// One generation of the cluster's signing key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterKeyView {
@@ -61,8 +76,7 @@ pub struct ClusterKeyView {
     pub generation: u32,
     /// The key's state: `distributing`, `current`, `overlapping`, `retiring` or `retired`. A
     /// `retiring` key no longer signs, but at least one node still stores the private key.
-    #[schema(value_type = schema::SigningKeyState)]
-    pub state: String,
+    pub state: SigningKeyState,
     /// The Ed25519 public key shared by all logs, in hexadecimal. Empty while the state is
     /// `distributing`.
     pub public: String,
@@ -96,8 +110,7 @@ pub struct CosignerKeyView {
     /// The generation number, starting at 1.
     pub generation: u32,
     /// The key's state: `current` or `retired`.
-    #[schema(value_type = schema::SigningKeyState)]
-    pub state: String,
+    pub state: SigningKeyState,
     /// The public key that verifies the node's cosignatures.
     pub vkey: String,
     /// Time at which the key was created, in nanoseconds since 1970. 0 for the node's first key.

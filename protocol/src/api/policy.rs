@@ -17,7 +17,6 @@ use crate::error::Problem;
 use crate::ids::DecisionId;
 use crate::is_default;
 use crate::json::Json;
-use crate::schema;
 
 operations! {
     "administration";
@@ -301,6 +300,18 @@ pub struct PolicyList {
     pub bundles: Vec<BundleSummary>,
 }
 
+string_enum! {
+    /// The state of a stored bundle. Bundles are listed in the order of these states.
+    pub enum BundleState {
+        /// The bundle decides actions.
+        Active = "active",
+        /// A rollback would activate the bundle.
+        Previous = "previous",
+        /// The bundle is not in use.
+        Stored = "stored",
+    }
+}
+
 /// Summary information about a stored bundle.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BundleSummary {
@@ -316,8 +327,7 @@ pub struct BundleSummary {
     /// Size of the text, in bytes.
     pub bytes: usize,
     /// The bundle's state: `active`, `previous` or `stored`.
-    #[schema(value_type = schema::BundleState)]
-    pub state: String,
+    pub state: BundleState,
     /// The revision of the cluster's configuration in which the active bundle was activated. For
     /// other bundles, it is the revision in which the bundle was stored.
     pub since: u64,

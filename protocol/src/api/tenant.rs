@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::ErasureView;
+use super::{ErasureState, ErasureView};
 use crate::control::{ControlAck, TenantSpec};
 
 operations! {
@@ -22,7 +22,7 @@ operations! {
     /// progress, repeat the request or use the returned `id` with `/v1/audit/erasures/{id}`. The
     /// request is refused while a legal hold is active. The tenant's name can never be reused.
     DeleteTenant: DELETE "/v1/tenants/{tenant}" (tenant: String) body: OptionalJson DeleteTenantRequest, -> ErasureView,
-        Operate in cluster, pending if |erasure| erasure.state != "erased" && erasure.state != "preview";
+        Operate in cluster, pending if |erasure| matches!(erasure.state, ErasureState::Pending | ErasureState::Erasing);
 }
 
 /// Query parameters for operations that filter only by tenant.

@@ -45,7 +45,9 @@ pub use client::{BuildError, Builder, Client, Protocol};
 pub use error::ClientError;
 pub use nethical_protocol::action::{Action, ActionKind, Cost};
 pub use nethical_protocol::decision::usage::{ProviderUsage, UsageFormat, UsageReport};
-pub use nethical_protocol::decision::{ActionOutcome, Decision, ItemAnswer, Settlement, Verdict};
+pub use nethical_protocol::decision::{
+    ActionOutcome, ApprovalState, Decision, ItemAnswer, Settlement, SettlementState, Verdict,
+};
 pub use nethical_protocol::error::{Class, Code, Problem};
 pub use nethical_protocol::ids::DecisionId;
 pub use task::Task;

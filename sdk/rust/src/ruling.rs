@@ -6,7 +6,9 @@
 //! can have *obligations*, which are conditions for running the action. An obligation that cannot
 //! be fulfilled results in a denial, and an error never allows an action.
 
-use nethical_protocol::decision::{AgentStatus, ApprovalRef, Decision, ItemAnswer, Obligation, Transform, Verdict};
+use nethical_protocol::decision::{
+    AgentStatus, ApprovalRef, ApprovalState, Decision, ItemAnswer, Obligation, Transform, Verdict,
+};
 use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::ids::DecisionId;
 
@@ -104,7 +106,7 @@ fn ruling_for_decision(decision: &Decision, capabilities: &Capabilities) -> (Rul
 
 /// Returns the pending approval of a decision, if any.
 fn pending_approval(decision: &Decision) -> Option<&ApprovalRef> {
-    decision.approval.as_ref().filter(|approval| approval.state == "pending")
+    decision.approval.as_ref().filter(|approval| approval.state == ApprovalState::Pending)
 }
 
 /// Returns the ruling for an allowed action, or a description of the requirement that the caller

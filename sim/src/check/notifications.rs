@@ -11,9 +11,9 @@ use serde_json::Value;
 
 use nethical_audit::leaf::{LeafEvent, LeafV1, reason};
 use nethical_cluster::control::state::view::ControlView;
-use nethical_ledger::outcome::ApprovalState;
 use nethical_protocol::api::EventType;
 use nethical_protocol::control::{KeyPart, LimitKind};
+use nethical_protocol::decision::ApprovalState;
 use nethical_protocol::ids::{DecisionId, GroupId, LimitNumber, LogId};
 use nethical_protocol::topology::Topology;
 

@@ -323,9 +323,14 @@ async fn await_erasures(fleet: &Fleet) -> Vec<String> {
         unfinished = match reader.execute(ListErasures {}).await {
             Ok(views) => views
                 .iter()
-                .filter(|view| view.state != "erased")
+                .filter(|view| view.state != ErasureState::Erased)
                 .map(|view| {
-                    format!("erasure {} is still in state {}, waiting for {:?}", view.id, view.state, view.awaiting)
+                    format!(
+                        "erasure {} is still in state {}, waiting for {:?}",
+                        view.id,
+                        view.state.as_str(),
+                        view.awaiting
+                    )
                 })
                 .collect(),
             Err(problem) => vec![format!("the erasures cannot be listed: {}", problem.detail)],

@@ -17,6 +17,7 @@ use rand_chacha::ChaCha12Rng;
 use nethical_env::Clock;
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::api::*;
+use nethical_protocol::decision::ApprovalState;
 use nethical_protocol::error::Code;
 use nethical_protocol::ids::DecisionId;
 
@@ -110,7 +111,8 @@ impl Workload {
         let mut rng = rng::fork(self.seed, &format!("approver {number}"));
         while self.now() < until {
             self.fleet.clock().sleep(Duration::from_millis(rng.random_range(200..1_200))).await;
-            let query = ApprovalQuery { state: Some("pending".into()), limit: Some(20), ..ApprovalQuery::default() };
+            let query =
+                ApprovalQuery { state: Some(ApprovalState::Pending), limit: Some(20), ..ApprovalQuery::default() };
             let listing = self.admin_call(&mut rng, move |service| {
                 let query = query.clone();
                 async move { service.execute(ListApprovals { query }).await }
@@ -153,7 +155,7 @@ impl Workload {
             let description = match response.await {
                 Ok(view) => {
                     self.record_approval_answer(&view, is_approved);
-                    format!("{id} {}", view.state)
+                    format!("{id} {}", view.state.as_str())
                 }
                 Err(problem) if matches!(problem.code, Code::ApprovalConflict | Code::ApprovalExpired) => {
                     format!("{id} {}", problem.code)
@@ -168,14 +170,18 @@ impl Workload {
     /// After an approving answer, the state may also be `used` or `expired`, because the same
     /// answer may have been given earlier.
     fn record_approval_answer(&self, view: &ApprovalView, is_approved: bool) {
-        let is_consistent = match is_approved {
-            true => ["approved", "used", "expired"].contains(&view.state.as_str()),
-            false => view.state == "denied",
+        let is_consistent = if is_approved {
+            matches!(view.state, ApprovalState::Approved | ApprovalState::Used | ApprovalState::Expired)
+        } else {
+            view.state == ApprovalState::Denied
         };
         if !is_consistent {
             let expected = if is_approved { "approved" } else { "denied" };
-            self.history
-                .record_contradiction(format!("approval {} was {expected}, but its state is {}", view.id, view.state));
+            self.history.record_contradiction(format!(
+                "approval {} was {expected}, but its state is {}",
+                view.id,
+                view.state.as_str()
+            ));
         }
         self.history.record_resolution(view.id, is_approved);
     }

@@ -138,7 +138,7 @@ impl Workload {
         let call = running.scope.spawn(async move { service.execute(GetErasure { id }).await.map(|view| vec![view]) });
         let Ok(response) = call.await else { return Err(format!("node {node} stopped")) };
         match response.map_err(|problem| problem.to_string())?.into_iter().next() {
-            Some(view) if view.state == "erased" => Ok(()),
+            Some(view) if view.state == ErasureState::Erased => Ok(()),
             view => Err(format!("node {node} reports {view:?}")),
         }
     }
@@ -156,7 +156,7 @@ impl Workload {
         let listing = self.admin_call(rng, |service| async move { service.execute(ListErasures {}).await }).await;
         let Ok(views) = listing else { return };
         if leftovers_before.is_empty()
-            || views.iter().any(|view| view.subject == id.to_string() && view.state != "erased")
+            || views.iter().any(|view| view.subject == id.to_string() && view.state != ErasureState::Erased)
         {
             return;
         }
@@ -227,8 +227,8 @@ impl Workload {
 
 /// Fails if a partition may not have received the erasure yet.
 fn require_propagated(view: ErasureView) -> Result<ErasureView, Problem> {
-    match view.state.as_str() {
-        "pending" => Err(Problem::new(Code::NoQuorum, "a partition has not received the erasure yet")),
-        _ => Ok(view),
+    if view.state == ErasureState::Pending {
+        return Err(Problem::new(Code::NoQuorum, "a partition has not received the erasure yet"));
     }
+    Ok(view)
 }

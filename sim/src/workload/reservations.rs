@@ -69,7 +69,8 @@ impl Workload {
                 }
                 None => node_down,
             };
-            let description = result.as_ref().map_or_else(ToString::to_string, |settlement| settlement.state.clone());
+            let description =
+                result.as_ref().map_or_else(ToString::to_string, |settlement| settlement.state.as_str().to_owned());
             let id = decision.to_string();
             self.fleet.trace_event(
                 Some(node),

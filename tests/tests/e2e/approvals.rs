@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use nethical_client::action::from_line;
-use nethical_client::{Action, Decision, Protocol, Verdict};
+use nethical_client::{Action, ApprovalState, Decision, Protocol, Verdict};
 use nethical_tests::cluster::Cluster;
 
 const ESCALATING_POLICY: &str = "//@ base = \"none\"\n@id(\"p\") permit(principal, action, resource);\n\
@@ -162,7 +162,7 @@ async fn slow_an_approval_survives_its_leader_and_can_be_used_only_once() {
     let other = decide(&cluster, Protocol::Quic, &others, wire_action(5_001)).await;
     assert_eq!(other.verdict, Verdict::Escalate);
     let used = decide(&cluster, Protocol::Quic, &others, wire_action(5_000)).await;
-    assert_eq!((used.verdict, used.approval.map(|of| of.state)), (Verdict::Allow, Some("used".to_owned())));
+    assert_eq!((used.verdict, used.approval.map(|of| of.state)), (Verdict::Allow, Some(ApprovalState::Used)));
     let again = decide(&cluster, Protocol::Http, &others, wire_action(5_000)).await;
     assert_eq!(again.approval.map(|of| of.id), Some(again.decision_id), "a new approval is needed");
     let shown = ok(&cluster, others[0], &["approval", "show", &id]);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use nethical_client::{Action, ActionKind, ActionOutcome, Client, Code, Cost, DecisionId, Protocol};
+use nethical_client::{Action, ActionKind, ActionOutcome, Client, Code, Cost, DecisionId, Protocol, SettlementState};
 use nethical_client::{ProviderUsage, UsageFormat, UsageReport};
 use nethical_tests::cluster::{Cluster, pause};
 use nethical_tests::shared::{self, SharedCluster};
@@ -152,5 +152,5 @@ async fn only_the_key_that_made_a_reservation_or_its_successor_can_release_it() 
 
     let stolen = stranger.settle(id, ActionOutcome::Released).await;
     assert_eq!(stolen.map_err(|problem| problem.code), Err(Code::Forbidden));
-    assert_eq!(successor.settle(id, ActionOutcome::Released).await.expect("its own").state, "released");
+    assert_eq!(successor.settle(id, ActionOutcome::Released).await.expect("its own").state, SettlementState::Released);
 }

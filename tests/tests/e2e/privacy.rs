@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
-use nethical_client::{Action, ActionKind, ActionOutcome, Client, Code, Cost, DecisionId, Protocol};
+use nethical_client::{Action, ActionKind, ActionOutcome, Client, Code, Cost, DecisionId, Protocol, SettlementState};
 use nethical_tests::cluster::Cluster;
 use nethical_tests::shared;
 
@@ -161,7 +161,7 @@ async fn a_reservation_is_settled_over_either_protocol_and_from_the_command_line
         let client = cluster.client(protocol, &[2, 3]).expect("a client");
         let id = reserve(&client).await;
         let settled = client.settle(id, used(30)).await.expect("settled");
-        assert_eq!((settled.decision_id, settled.state.as_str(), settled.replayed), (id, "committed", false));
+        assert_eq!((settled.decision_id, settled.state, settled.replayed), (id, SettlementState::Committed, false));
         let again = client.settle(id, used(30)).await.expect("the same again");
         assert_eq!((again.replayed, &again.audit), (true, &settled.audit));
         let other = client.settle(id, ActionOutcome::Released).await.map_err(|problem| problem.code);

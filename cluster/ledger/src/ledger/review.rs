@@ -20,7 +20,7 @@
 //!   duplicate, and the opposite answer yields a conflict. Both outcomes refer to the audit leaf of
 //!   the first answer.
 
-use nethical_protocol::decision::Verdict;
+use nethical_protocol::decision::{ApprovalState, Verdict};
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{APPROVAL_RETENTION_S, APPROVAL_TTL_S_MAX};
 use nethical_protocol::sometimes;
@@ -30,7 +30,7 @@ use super::quarantine::Profiles;
 use super::{ExpiredItem, ExpiredKindV1, Ledger};
 use crate::approval::{Approval, ApprovalKey};
 use crate::command::{ApprovalDecisionV1, DecideV1, EvaluationV1, Requester, VerdictOrAllow};
-use crate::outcome::{ApprovalResolvedV1, ApprovalState, OutcomeV1, ReasonV1};
+use crate::outcome::{ApprovalResolvedV1, OutcomeV1, ReasonV1};
 
 const SECOND_NS: u64 = 1_000_000_000;
 

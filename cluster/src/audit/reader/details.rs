@@ -13,12 +13,11 @@ use nethical_audit::leaf::{ChargeLeaf, DecisionLeaf, LeafEvent, LeafV1, NoticeLe
 use nethical_audit_store::body::BodyV1;
 use nethical_ledger::correlate::Pattern;
 use nethical_ledger::delivery::NoticeKind;
-use nethical_ledger::outcome::ApprovalState;
 use nethical_ledger::outcome::ReservationOutcomeV1;
 use nethical_protocol::action::{Action, money};
 use nethical_protocol::api::{ActionSummary, EntryDetails, TaintSource};
 use nethical_protocol::control::HoldScope;
-use nethical_protocol::decision::AgentStatus;
+use nethical_protocol::decision::{AgentStatus, ApprovalState};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LimitNumber, LogId};
 use nethical_protocol::limits::PAGE_CONTENT_BYTES_MAX;

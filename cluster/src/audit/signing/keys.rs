@@ -3,7 +3,7 @@
 
 use nethical_audit::note::{KeyKind, VerifierKey};
 use nethical_audit::signing_keys::Generation;
-use nethical_protocol::api::{ClusterKeyView, CosignerKeyView};
+use nethical_protocol::api::{ClusterKeyView, CosignerKeyView, SigningKeyState};
 
 use crate::control::state::signing_keys::{ClusterKey, CosignerKey, SigningKeyHistory};
 
@@ -18,7 +18,7 @@ pub(crate) fn cluster_key_views(
         signing.keys().iter().map(|key| cluster_key_view(key, signing.newest_generation(), awaiting_nodes)).collect();
     if let Some(rotation) = signing.pending_rotation() {
         let next = Generation { number: signing.newest_generation() + 1, endorsement: None, ..*newest };
-        let distributing = base_view(next, "distributing");
+        let distributing = base_view(next, SigningKeyState::Distributing);
         let reason = rotation.reason.clone();
         let awaiting_nodes = awaiting_nodes.to_vec();
         let public = String::new();
@@ -32,12 +32,12 @@ pub(crate) fn cluster_key_views(
 /// not confirmed that they destroyed the retired private keys.
 fn cluster_key_view(key: &ClusterKey, newest: u32, awaiting_nodes: &[u64]) -> ClusterKeyView {
     let state = match (key.generation.is_currently_active(), key.is_destroyed) {
-        (true, _) if key.generation.number == newest => "current",
-        (true, _) => "overlapping",
-        (false, false) => "retiring",
-        (false, true) => "retired",
+        (true, _) if key.generation.number == newest => SigningKeyState::Current,
+        (true, _) => SigningKeyState::Overlapping,
+        (false, false) => SigningKeyState::Retiring,
+        (false, true) => SigningKeyState::Retired,
     };
-    let awaiting_nodes = if state == "retiring" { awaiting_nodes.to_vec() } else { Vec::new() };
+    let awaiting_nodes = if state == SigningKeyState::Retiring { awaiting_nodes.to_vec() } else { Vec::new() };
     let since_ns = key.since_ns;
     let until_ns = key.retired_ns.or(key.retires_ns);
     let reason = key.reason.clone();
@@ -45,11 +45,11 @@ fn cluster_key_view(key: &ClusterKey, newest: u32, awaiting_nodes: &[u64]) -> Cl
 }
 
 /// Returns a view with only the fields that follow from `generation` and `state`.
-fn base_view(generation: Generation, state: &str) -> ClusterKeyView {
+fn base_view(generation: Generation, state: SigningKeyState) -> ClusterKeyView {
     let Generation { number, public_key, since_leaf, until_leaf, endorsement } = generation;
     ClusterKeyView {
         generation: number,
-        state: state.to_owned(),
+        state,
         public: hex::encode(public_key),
         since_ns: 0,
         until_ns: None,
@@ -65,7 +65,7 @@ fn base_view(generation: Generation, state: &str) -> ClusterKeyView {
 pub(crate) fn cosigner_key_views(node: u64, name: &str, keys: &[CosignerKey]) -> Vec<CosignerKeyView> {
     let view = |(index, key): (usize, &CosignerKey)| {
         let vkey = VerifierKey::new(name, KeyKind::Cosigner, key.public).ok()?.to_string();
-        let state = if key.until_ns.is_some() { "retired" } else { "current" }.to_owned();
+        let state = if key.until_ns.is_some() { SigningKeyState::Retired } else { SigningKeyState::Current };
         let since_ns = key.since_ns;
         let until_ns = key.until_ns;
         let reason = key.reason.clone();

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use nethical_policy::Bundle;
+use nethical_protocol::api::BundleState;
 use nethical_protocol::ids::ControlRevision;
 
 use super::RevisionedEventV1;
@@ -159,14 +160,14 @@ impl BundleStore {
 
     /// Returns a bundle's status (`active`, `previous` or `stored`) and the revision that set the
     /// status. For `previous`, the revision is the one that stored the bundle.
-    pub fn status(&self, digest: &BundleDigest) -> (&'static str, ControlRevision) {
+    pub fn status(&self, digest: &BundleDigest) -> (BundleState, ControlRevision) {
         let stored_rev = self.get(digest).map_or(ControlRevision(0), |bundle| bundle.stored_rev);
         if self.active() == Some(*digest) {
-            ("active", self.last_activation_rev())
+            (BundleState::Active, self.last_activation_rev())
         } else if self.previous == Some(*digest) {
-            ("previous", stored_rev)
+            (BundleState::Previous, stored_rev)
         } else {
-            ("stored", stored_rev)
+            (BundleState::Stored, stored_rev)
         }
     }
 

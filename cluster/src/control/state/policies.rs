@@ -117,7 +117,8 @@ pub(super) mod commands {
     pub fn remove(bundles: &BundleStore, digest: &BundleDigest) -> Result<Option<EventV1>, Problem> {
         existing_bundle(bundles, digest)?;
         if bundles.is_in_use(digest) {
-            return Err(invalid(format!("the bundle is in use ({}) and cannot be removed", bundles.status(digest).0)));
+            let state = bundles.status(digest).0.as_str();
+            return Err(invalid(format!("the bundle is in use ({state}) and cannot be removed")));
         }
         Ok(Some(EventV1::BundleRemoved { digest: *digest }))
     }

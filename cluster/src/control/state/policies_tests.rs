@@ -2,6 +2,7 @@
 
 use proptest::prelude::*;
 
+use nethical_protocol::api::BundleState;
 use nethical_protocol::control::{Author, ControlUpdate};
 
 use super::super::{ChangeResult, ChangeV1, ControlCommandV1, ControlState};
@@ -62,8 +63,8 @@ fn storing_does_not_activate_and_activation_takes_one_revision() {
     assert_eq!(revision(submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(2) })), 3);
     let now = bundles(&state);
     assert_eq!((now.active(), now.previous()), (Some(digest(2)), Some(digest(1))));
-    assert_eq!(now.status(&digest(2)), ("active", ControlRevision(3)));
-    assert_eq!(now.status(&digest(1)), ("previous", ControlRevision(1)));
+    assert_eq!(now.status(&digest(2)), (BundleState::Active, ControlRevision(3)));
+    assert_eq!(now.status(&digest(1)), (BundleState::Previous, ControlRevision(1)));
     assert_eq!(
         submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(2) }),
         ChangeResult::Unchanged(ControlRevision(3))

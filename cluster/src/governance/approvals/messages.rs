@@ -2,8 +2,8 @@
 
 use nethical_ledger::approval::Approval;
 use nethical_ledger::command::ChangeTargetsV1;
-use nethical_ledger::outcome::ApprovalState;
 use nethical_ledger::targets::TargetEntry;
+use nethical_protocol::decision::ApprovalState;
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId};
 
 use crate::runtime::api::HookEvent;

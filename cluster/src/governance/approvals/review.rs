@@ -14,10 +14,10 @@ use nethical_audit_store::body::{BodyV1, RequiredApproversV1};
 use nethical_env::timeout;
 use nethical_ledger::approval::Approval;
 use nethical_ledger::command::TargetsV1;
-use nethical_ledger::outcome::ApprovalState;
 use nethical_protocol::action::Action;
 use nethical_protocol::api::{ApprovalList, ApprovalQuery, ApprovalView, Target, TargetScope, check_bytes, check_name};
 use nethical_protocol::control::caller::{Caller, forbidden};
+use nethical_protocol::decision::ApprovalState;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId};
 use nethical_protocol::json::Json;
@@ -56,7 +56,7 @@ pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<App
     let user = filter_id("user", query.user.as_deref())?;
     let tool = filter_id("tool", query.tool.as_deref().map(names::canonical).as_deref())?;
     let approver = filter_id("approver", query.approver.as_deref())?;
-    let state = parse_state_filter(&query)?;
+    let state = query.state;
     let after = query.cursor.as_deref().map(str::parse::<DecisionId>).transpose();
     let after = after.map_err(|error| Problem::new(Code::MalformedRequest, format!("cursor: {error}")))?;
 
@@ -297,14 +297,6 @@ fn check_group(approvals: &Approvals, id: DecisionId) -> Result<(), Problem> {
     Ok(())
 }
 
-fn parse_state_filter(query: &ApprovalQuery) -> Result<Option<ApprovalState>, Problem> {
-    let Some(state_name) = &query.state else { return Ok(None) };
-    let parsed = ApprovalState::ALL.into_iter().find(|state| state.as_str() == state_name);
-    let invalid_state =
-        || Problem::new(Code::MalformedRequest, "state must be pending, approved, denied, expired, used or closed");
-    parsed.map(Some).ok_or_else(invalid_state)
-}
-
 /// Builds the API view of an approval, with the details from those audit bodies that this node can
 /// decrypt. Also returns the size of the decision's body in bytes.
 async fn approval_view(
@@ -318,7 +310,7 @@ async fn approval_view(
         |leaf_index: u64| (leaf_index > 0).then(|| approvals.topology.latest().decision_id(id.log.group, leaf_index));
     let mut view = ApprovalView {
         id,
-        state: approval.state.as_str().to_owned(),
+        state: approval.state,
         tenant: None,
         agent: None,
         user: None,

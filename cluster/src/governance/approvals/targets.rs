@@ -15,13 +15,13 @@ use nethical_env::timeout;
 use nethical_ledger::command::{
     ChangeTargetsV1, RecordPosition, TargetAuthor, TargetChangeV1, TargetsV1, credential_hash,
 };
-use nethical_ledger::outcome::ApprovalState;
 use nethical_ledger::targets::{TargetEntry, TargetStatus};
 use nethical_protocol::api::{
     ApprovalView, ApproveRequest, ApproveTargetsRequest, ApprovedTarget, NewTargets, RevokedTarget, Target, TargetList,
     TargetQuery, check_bytes,
 };
 use nethical_protocol::control::caller::Caller;
+use nethical_protocol::decision::ApprovalState;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId};
 use nethical_protocol::limits::{REASON_BYTES_MAX, TARGET_TTL_S_DEFAULT, TARGET_TTL_S_MAX, TARGETS_PAGE_MAX};
@@ -106,18 +106,18 @@ pub async fn always_allow(
     request: ApproveTargetsRequest,
 ) -> Result<NewTargets, Problem> {
     let state = match Box::pin(review::get(approvals.clone(), id)).await {
-        Ok(approval) => approval.state,
+        Ok(approval) => Some(approval.state),
         // The targets come from the audit record, so they can be approved without a stored approval.
-        Err(problem) if problem.code == Code::NotFound => String::new(),
+        Err(problem) if problem.code == Code::NotFound => None,
         Err(problem) => return Err(problem),
     };
-    if state == ApprovalState::Denied.as_str() {
+    if state == Some(ApprovalState::Denied) {
         let detail = format!("{id} cannot be always allowed: an approver has denied it");
         return Err(Problem::new(Code::ApprovalConflict, detail));
     }
 
     let targets = Box::pin(approve(&approvals, &caller, id, request, Selection::All)).await?;
-    if state == ApprovalState::Pending.as_str() || state == ApprovalState::Approved.as_str() {
+    if state.is_some_and(ApprovalState::is_open) {
         Box::pin(review::close_if_open(&approvals, id, "approved targets cover the action")).await.map_err(|problem| {
             let detail = format!(
                 "the targets were approved, but approval {id} may still be open ({}); repeat the request to close it",

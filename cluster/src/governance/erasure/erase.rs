@@ -31,7 +31,7 @@ use nethical_env;
 use nethical_ledger::command::HeaderV1;
 use nethical_ledger::outcome::OutcomeV1;
 use nethical_ledger::subject::{PunctureV1, RewrapV1, RotationV1, WrappedKeyV1};
-use nethical_protocol::api::{ErasureView, PendingErasureStep};
+use nethical_protocol::api::{ErasureState, ErasureView, PendingErasureStep};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
 use nethical_protocol::limits::{ERASED_PER_GROUP_FOR_DELETION_MAX, ERASED_PER_GROUP_MAX};
@@ -620,7 +620,7 @@ fn tenant_deletion_view(deletion: &DeletedTenant, reports: &PartitionReports) ->
     awaiting.retain(may_be_readable);
     let state = match (awaiting.is_empty(), last_batch_revision) {
         // A partition may not have applied the deletion yet.
-        (false, _) => "pending",
+        (false, _) => ErasureState::Pending,
         // The search for the tenant's agents is still running.
         (true, None) => {
             let group = GroupId::CONTROL.0;
@@ -636,12 +636,12 @@ fn tenant_deletion_view(deletion: &DeletedTenant, reports: &PartitionReports) ->
                 awaiting.push(PendingErasureStep { group, step, nodes: Vec::new() });
             }
             awaiting.extend(reports.removed.iter().filter_map(remaining_copy_step));
-            "erasing"
+            ErasureState::Erasing
         }
         // All agents are known, so the deletion is complete once their last batch is erased.
         (true, Some(last_batch_revision)) => {
             awaiting = pending_steps(*last_batch_revision, reports);
-            if awaiting.is_empty() { "erased" } else { "erasing" }
+            if awaiting.is_empty() { ErasureState::Erased } else { ErasureState::Erasing }
         }
     };
     ErasureView {
@@ -651,7 +651,7 @@ fn tenant_deletion_view(deletion: &DeletedTenant, reports: &PartitionReports) ->
         subject: event.id.to_string(),
         reason: event.reason.clone(),
         at_ns: event.at_ns,
-        state: state.to_owned(),
+        state,
         awaiting,
         lost_records: lost_records.clone(),
         ..ErasureView::default()
@@ -670,11 +670,11 @@ fn unreadable_segment_step(revision: ControlRevision, report: &GroupErasureV1) -
 fn erasure_view(revision: ControlRevision, erasure: &ErasureV1, reports: &PartitionReports) -> ErasureView {
     let awaiting = pending_steps(revision, reports);
     let state = if awaiting.is_empty() {
-        "erased"
+        ErasureState::Erased
     } else if awaiting.iter().any(may_be_readable) {
-        "pending"
+        ErasureState::Pending
     } else {
-        "erasing"
+        ErasureState::Erasing
     };
     ErasureView {
         id: revision.0,
@@ -683,7 +683,7 @@ fn erasure_view(revision: ControlRevision, erasure: &ErasureV1, reports: &Partit
         subject: erasure.subject.to_string(),
         reason: erasure.reason.clone(),
         at_ns: erasure.at_ns,
-        state: state.to_owned(),
+        state,
         awaiting,
         ..ErasureView::default()
     }
@@ -725,7 +725,7 @@ fn key_store_error(error: std::io::Error) -> Problem {
 
 #[cfg(test)]
 mod tests {
-    use nethical_ledger::subject::ErasureState;
+    use nethical_ledger::subject;
     use nethical_protocol::ids::KeyedId;
 
     use super::*;
@@ -746,9 +746,9 @@ mod tests {
             )
             .state
         };
-        assert_eq!(state(&[NodeId(1)], false), "erasing");
-        assert_eq!(state(&[], true), "erasing");
-        assert_eq!(state(&[], false), "erased");
+        assert_eq!(state(&[NodeId(1)], false), ErasureState::Erasing);
+        assert_eq!(state(&[], true), ErasureState::Erasing);
+        assert_eq!(state(&[], false), ErasureState::Erased);
     }
 
     /// Returns the reports of a home whose only partition, number 3, has applied revision 7.
@@ -756,7 +756,7 @@ mod tests {
         let revision = ControlRevision(7);
         let report = GroupErasureV1 {
             group: 3,
-            state: ErasureState { control_rev: revision, erased_rev: revision, completed_rev: revision },
+            state: subject::ErasureState { control_rev: revision, erased_rev: revision, completed_rev: revision },
             awaiting: Vec::new(),
             in_backup: false,
             erased_count: erased_count as u64,
@@ -793,7 +793,7 @@ mod tests {
         let tenant = "bank".to_owned();
         let event =
             TenantDeletedV1 { tenant, id: KeyedId([1; 16]), reason: String::new(), at_ns: 0, homes: Vec::new() };
-        let state = ErasureState { control_rev: revision, erased_rev: revision, completed_rev: revision };
+        let state = subject::ErasureState { control_rev: revision, erased_rev: revision, completed_rev: revision };
         let unreadable = vec![(5, "another deletion".to_owned()), (7, "audit records 0 to 255".to_owned())];
         let report =
             GroupErasureV1 { group: 2, state, awaiting: Vec::new(), in_backup: false, erased_count: 0, unreadable };
@@ -804,7 +804,7 @@ mod tests {
             &PartitionReports { open: [(2, Some(report))].into(), removed: Vec::new() },
         );
 
-        assert_eq!(view.state, "erasing");
+        assert_eq!(view.state, ErasureState::Erasing);
         let pending = view.awaiting.iter().find(|pending| pending.group == 2).expect("the partition is listed");
         assert!(pending.step.contains("audit records 0 to 255"), "{pending:?}");
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use itertools::Itertools;
 
 use nethical_audit::filter::Filter;
-use nethical_protocol::api::{BlockingLegalHold, DeleteTenantRequest, ErasureView};
+use nethical_protocol::api::{BlockingLegalHold, DeleteTenantRequest, ErasureState, ErasureView};
 use nethical_protocol::control::EraseSpec;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
@@ -297,7 +297,7 @@ async fn build_preview(
         kind: "tenant".to_owned(),
         subject: tenant.id.to_string(),
         at_ns: erasure.env.clock.wall_ns(),
-        state: "preview".to_owned(),
+        state: ErasureState::Preview,
         records: Some(scan.count.records),
         unsearched_partitions: scan.unsearched.clone(),
         retained: ALWAYS_RETAINED.map(str::to_owned).to_vec(),

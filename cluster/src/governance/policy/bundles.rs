@@ -12,9 +12,6 @@ use crate::control::state::policies::existing_bundle;
 use crate::control::state::view::ControlView;
 use crate::governance::policy::layering::{describe_provenance, policy_view};
 
-/// Bundle states in the order in which bundles are listed.
-const STATES: [&str; 3] = ["active", "previous", "stored"];
-
 /// Lists all stored bundles.
 pub fn list(view: &ControlView) -> PolicyList {
     list_store(view, view.cluster_bundles())
@@ -28,18 +25,10 @@ pub(super) fn list_store(view: &ControlView, store: &BundleStore) -> PolicyList 
         let rules = rule_count(&stored.text);
         let bytes = stored.text.len();
         let (created_at, author) = describe_provenance(view, &stored.provenance);
-        BundleSummary {
-            digest: hex::encode(digest),
-            created_at,
-            author,
-            rules,
-            bytes,
-            state: state.to_owned(),
-            since: since.0,
-        }
+        BundleSummary { digest: hex::encode(digest), created_at, author, rules, bytes, state, since: since.0 }
     };
     let mut bundles: Vec<BundleSummary> = store.all().map(summarize).collect();
-    bundles.sort_by_key(|bundle| (STATES.iter().position(|state| *state == bundle.state), Reverse(bundle.since)));
+    bundles.sort_by_key(|bundle| (bundle.state, Reverse(bundle.since)));
     PolicyList { bundles }
 }
 

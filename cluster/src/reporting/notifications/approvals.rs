@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use nethical_ledger::approval::{Approval, ApprovalKey};
-use nethical_ledger::outcome::ApprovalState;
 use nethical_protocol::api::EventType;
+use nethical_protocol::decision::ApprovalState;
 
 use crate::reporting::notifications::feed::{FeedItem, Topic};
 

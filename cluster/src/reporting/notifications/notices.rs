@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nethical_protocol::decision::ApprovalState;
 use nethical_protocol::sha256::Sha256;
 
 use nethical_ledger::command::HeaderV1;
 use nethical_ledger::correlate::Pattern;
 use nethical_ledger::delivery::{NoticeKind, NoticeV1};
-use nethical_ledger::outcome::ApprovalState;
 use nethical_ledger::outcome::OutcomeV1;
 use nethical_protocol::api::{BudgetState, EventType};
 use nethical_protocol::control::KeyPart;

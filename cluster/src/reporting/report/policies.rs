@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use nethical_protocol::api::{BundleSummary, PolicyRule, PolicyView};
+use nethical_protocol::api::{BundleState, BundleSummary, PolicyRule, PolicyView};
 use nethical_protocol::error::Problem;
 use nethical_protocol::time::parse_timestamp;
 
@@ -18,8 +18,8 @@ const SHORT_DIGITS: usize = 12;
 pub struct Version {
     /// `Cluster` or `Tenant`.
     pub owner: &'static str,
-    /// The version's state when the report was generated, such as `active`.
-    pub state: String,
+    /// The version's state when the report was generated.
+    pub state: BundleState,
     pub policy: PolicyView,
 }
 
@@ -36,7 +36,7 @@ pub fn read(control_cache: &ControlCache, tenant: &str, changes: &List, to_ns: u
     let is_relevant = |bundle: &BundleSummary| {
         let name = format!("policy {}", short_digest(&bundle.digest));
         let is_named = changes.rows.iter().flatten().any(|cell| cell.starts_with(&name));
-        let is_used = ["active", "previous"].contains(&bundle.state.as_str());
+        let is_used = matches!(bundle.state, BundleState::Active | BundleState::Previous);
         (is_used || is_named) && parse_timestamp(&bundle.created_at).is_some_and(|at_ns| at_ns < to_ns)
     };
 
@@ -59,7 +59,8 @@ impl Version {
         let PolicyView { digest, created_at, author, rules, .. } = &self.policy;
         let date = created_at.get(..10).unwrap_or_default();
         let by = author.as_deref().map(|author| format!(" by {author}")).unwrap_or_default();
-        let title = format!("{} policy {} of {date}{by} (now {})", self.owner, short_digest(digest), self.state);
+        let title =
+            format!("{} policy {} of {date}{by} (now {})", self.owner, short_digest(digest), self.state.as_str());
         let cells = |rule: &PolicyRule| {
             let verdict = if rule.disabled { "(disabled)" } else { rule.verdict.as_str() };
             vec![rule.id.clone(), verdict.to_owned(), rule.reason.clone(), rule.layer.as_str().to_owned()]

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use itertools::Itertools;
 
-use nethical_protocol::api::{EraseSubject, ErasureView, GetErasure, ListErasures};
+use nethical_protocol::api::{EraseSubject, ErasureState, ErasureView, GetErasure, ListErasures};
 use nethical_protocol::control::EraseSpec;
 
 use super::{EndpointArgs, format_time_ms};
@@ -112,10 +112,10 @@ pub fn show_preview(preview: &ErasureView) -> anyhow::Result<()> {
 /// Returns lines that describe what an erasure covers, what stays readable and what prevents it.
 fn summary_lines(view: &ErasureView) -> Vec<String> {
     let records = view.records.unwrap_or(0);
-    let mut lines = vec![match view.state.as_str() {
+    let mut lines = vec![match view.state {
         _ if view.already_erased => format!("The {} was already erased by erasure {}.", view.kind, view.id),
-        "preview" => format!("Records that would be erased: {records}"),
-        "pending" => format!("Records that are being erased: {records}"),
+        ErasureState::Preview => format!("Records that would be erased: {records}"),
+        ErasureState::Pending => format!("Records that are being erased: {records}"),
         _ => format!("Records erased: {records}"),
     }];
     if !view.unsearched_partitions.is_empty() {
@@ -138,13 +138,13 @@ pub async fn wait_and_print(
     wait_s: u64,
     format: Format,
 ) -> anyhow::Result<()> {
-    if view.state == "preview" {
+    if view.state == ErasureState::Preview {
         return format.line(&view, &summary_lines(&view).join("\n"));
     }
 
     let spinner = output::spinner("");
     let deadline = Instant::now() + Duration::from_secs(wait_s);
-    while view.state != "erased" && Instant::now() < deadline {
+    while view.state != ErasureState::Erased && Instant::now() < deadline {
         spinner.set_message(describe_progress(&view));
         tokio::time::sleep(POLL_INTERVAL).await;
         let ErasureView { state, awaiting, lost_records, .. } = client.call(GetErasure { id: view.id }).await?;
@@ -160,12 +160,12 @@ pub async fn wait_and_print(
 
     // While the state is `pending`, some records may still be readable, which is an error even with
     // `--wait 0`. In `erasing`, only the destruction of keys remains.
-    match view.state.as_str() {
-        "pending" => {
+    match view.state {
+        ErasureState::Pending => {
             let detail = format!("{}; check progress: nethical audit erasures {}", describe_progress(&view), view.id);
             Err(exit_error(Exit::Unhealthy, detail))
         }
-        "erasing" if wait_s > 0 => {
+        ErasureState::Erasing if wait_s > 0 => {
             let detail = format!(
                 "the records are unreadable, but the erasure is not complete: {}; see `nethical audit erasures \
                     {}`",
@@ -212,7 +212,7 @@ fn print(erasures: &[ErasureView]) -> anyhow::Result<()> {
             view.kind,
             subject,
             format_time_ms(view.at_ns),
-            view.state,
+            view.state.as_str(),
             describe_pending_steps(view)
         ]
     });

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use nethical_audit::note::{KeyKind, VerifierKey};
 use nethical_audit::signing_keys::generation_from_api;
-use nethical_protocol::api::{ClusterKeyView, GetVerifierKeys, VerifierKeys};
+use nethical_protocol::api::{ClusterKeyView, GetVerifierKeys, SigningKeyState, VerifierKeys};
 
 use super::{EndpointArgs, format_time_ms, parse_verifier_keys};
 use crate::output::{self, Format, or_dash};
@@ -68,8 +68,8 @@ struct KeyRow {
     generation: u32,
     /// The key id as it appears in the signature lines of a checkpoint: eight hex digits.
     id: String,
-    /// The key's rotation state: `distributing`, `current`, `overlapping`, `retiring` or `retired`.
-    state: String,
+    /// The key's rotation state.
+    state: SigningKeyState,
     /// Start of the generation, in nanoseconds since the Unix epoch. It is 0 for the initial
     /// generation.
     since_ns: u64,
@@ -85,7 +85,7 @@ impl KeyRow {
             kind,
             generation,
             id: format!("{:08x}", key.id()),
-            state: "current".to_owned(),
+            state: SigningKeyState::Current,
             since_ns: 0,
             until_ns: None,
             vkey: key.to_string(),
@@ -113,7 +113,7 @@ pub async fn run(command: KeyCommand, format: Format) -> anyhow::Result<()> {
             let is_selected = |row: &&KeyRow| {
                 // Log keys are either the cluster log's (--cluster) or the partitions', never both.
                 let matches_log = kind != "log" || is_cluster_log(&keys, &row.name) == cluster;
-                let matches_state = all || row.state == "current";
+                let matches_state = all || row.state == SigningKeyState::Current;
                 let matches_partition = origin.as_ref().is_none_or(|origin| row.name.starts_with(origin));
                 row.kind == kind && matches_log && matches_state && matches_partition
             };
@@ -167,7 +167,7 @@ fn key_rows(keys: &VerifierKeys) -> anyhow::Result<Vec<KeyRow>> {
         let base_row = KeyRow::new(&vkey, "cosigner", 1);
         rows.push(rotation.map_or(base_row.clone(), |view| KeyRow {
             generation: view.generation,
-            state: view.state.clone(),
+            state: view.state,
             since_ns: view.since_ns,
             until_ns: view.until_ns,
             ..base_row
@@ -186,7 +186,7 @@ fn key_rows(keys: &VerifierKeys) -> anyhow::Result<Vec<KeyRow>> {
 fn log_row(origin: &str, view: &ClusterKeyView) -> Option<KeyRow> {
     let generation = generation_from_api(view)?;
     let key = VerifierKey::new(origin, KeyKind::Log, generation.public_key).ok()?;
-    let state = view.state.clone();
+    let state = view.state;
     let since_ns = view.since_ns;
     let until_ns = view.until_ns;
     Some(KeyRow { state, since_ns, until_ns, ..KeyRow::new(&key, "log", generation.number) })
@@ -206,7 +206,7 @@ fn print_keys(keys: &VerifierKeys, format: Format) -> anyhow::Result<()> {
             row.kind,
             or_dash(generation),
             row.id,
-            row.state,
+            row.state.as_str(),
             or_dash(since),
             or_dash(row.until_ns.map(format_time_ms))
         ]
@@ -221,17 +221,17 @@ fn describe_rotation_step(view: &ClusterKeyView) -> Option<String> {
     let generation = view.generation;
     let nodes = view.awaiting_nodes.iter().join(", ");
     let waiting_note = if nodes.is_empty() { nodes } else { format!("; waiting for nodes {nodes}") };
-    let step = match view.state.as_str() {
-        "distributing" => format!("is being distributed to the nodes{waiting_note}"),
-        "overlapping" => {
+    let step = match view.state {
+        SigningKeyState::Distributing => format!("is being distributed to the nodes{waiting_note}"),
+        SigningKeyState::Overlapping => {
             let until = view.until_ns.map_or(String::new(), |until_ns| format!(" until {}", format_time_ms(until_ns)));
             format!(
                 "still signs alongside the new key{until}; to retire it immediately, run `nethical audit key \
                 rotate --now`"
             )
         }
-        "retiring" => format!("no longer signs and is being destroyed{waiting_note}"),
-        _ => return None,
+        SigningKeyState::Retiring => format!("no longer signs and is being destroyed{waiting_note}"),
+        SigningKeyState::Current | SigningKeyState::Retired => return None,
     };
     Some(format!("generation {generation} of the cluster's signing key {step}"))
 }
@@ -246,9 +246,9 @@ mod tests {
         let key = |origin: &str, private_key_byte| {
             Signer::from_private_key(origin, &[private_key_byte; 32]).expect("a good name").verifier_key()
         };
-        let view = |generation, state: &str, private_key_byte| ClusterKeyView {
+        let view = |generation, state, private_key_byte| ClusterKeyView {
             generation,
-            state: state.to_owned(),
+            state,
             public: hex::encode(key("any", private_key_byte).public_key()),
             since_ns: 7,
             until_ns: None,
@@ -262,17 +262,21 @@ mod tests {
             cluster: "demo".into(),
             vkeys: vec![key("demo/p/2/1", 2).to_string()],
             cluster_log: key("demo/cluster/1", 2).to_string(),
-            signing: vec![view(1, "retiring", 1), view(2, "current", 2)],
+            signing: vec![view(1, SigningKeyState::Retiring, 1), view(2, SigningKeyState::Current, 2)],
             ..VerifierKeys::default()
         };
         let all_rows = key_rows(&keys).expect("they read");
-        let listed: Vec<_> =
-            all_rows.iter().map(|row| (row.name.as_str(), row.generation, row.state.as_str())).collect();
+        let listed: Vec<_> = all_rows.iter().map(|row| (row.name.as_str(), row.generation, row.state)).collect();
         let partition = "demo/p/2/1";
         let cluster = "demo/cluster/1";
         assert_eq!(
             listed,
-            [(partition, 2, "current"), (partition, 1, "retiring"), (cluster, 2, "current"), (cluster, 1, "retiring")]
+            [
+                (partition, 2, SigningKeyState::Current),
+                (partition, 1, SigningKeyState::Retiring),
+                (cluster, 2, SigningKeyState::Current),
+                (cluster, 1, SigningKeyState::Retiring)
+            ]
         );
         assert_eq!(all_rows[1].vkey, key(partition, 1).to_string());
         let waiting_note: Vec<String> = keys.signing.iter().filter_map(describe_rotation_step).collect();

@@ -95,7 +95,9 @@ fn print(settlement: &Settlement) -> anyhow::Result<()> {
     output::print_line(&format!(
         "{id}: {}{earlier}, recorded as entry {} of audit log \
         {}",
-        settlement.state, audit.leaf_index, audit.log
+        settlement.state.as_str(),
+        audit.leaf_index,
+        audit.log
     ))?;
     for (unit, amount) in settlement.charged.iter().filter(|(unit, _)| money::is_money(unit)) {
         let (amount, currency) = money::format_amount(unit, *amount);

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use clap::Args;
 
 use nethical_protocol::api::{
-    ActivatePolicy, ActivateQuery, Activation, BundleSummary, GetPolicy, GetStoredPolicy, ListPolicies, PolicyList,
-    PolicyQuery, PolicyView, PutPolicy, RemovePolicy, RollbackPolicy, StorePolicy,
+    ActivatePolicy, ActivateQuery, Activation, BundleState, BundleSummary, GetPolicy, GetStoredPolicy, ListPolicies,
+    PolicyList, PolicyQuery, PolicyView, PutPolicy, RemovePolicy, RollbackPolicy, StorePolicy,
 };
 
 use super::layer;
@@ -173,12 +173,12 @@ pub async fn rollback(scope: ScopeArgs, format: Format) -> anyhow::Result<()> {
 
 /// Describes which bundle is active after a rollback, and what another rollback would do.
 fn describe_rollback(list: &PolicyList) -> String {
-    let in_state = |state: &str| list.bundles.iter().find(|bundle| bundle.state == state);
-    let active = match in_state("active") {
+    let in_state = |state: BundleState| list.bundles.iter().find(|bundle| bundle.state == state);
+    let active = match in_state(BundleState::Active) {
         Some(bundle) => format!("bundle {} is now active", short_digest(&bundle.digest)),
         None => "no bundle is now active".to_owned(),
     };
-    let Some(previous) = in_state("previous") else { return active };
+    let Some(previous) = in_state(BundleState::Previous) else { return active };
     format!(
         "{active}; another rollback would activate bundle {} again. To go further back, run \
         `nethical policy activate DIGEST`",
@@ -201,7 +201,7 @@ pub async fn list(scope: ScopeArgs, format: Format) -> anyhow::Result<()> {
     let mut table = output::table(&["DIGEST", "STATE", "CREATED", "AUTHOR", "SINCE REVISION", "RULES", "BYTES"]);
     for BundleSummary { digest, created_at, author, rules, bytes, state, since } in &list.bundles {
         let author = output::sanitize(author.as_deref().unwrap_or("-"));
-        table.add_row(row![short_digest(digest), state, created_at, author, since, rules, bytes]);
+        table.add_row(row![short_digest(digest), state.as_str(), created_at, author, since, rules, bytes]);
     }
     output::print_table(&table, "no bundles yet; upload one with `nethical policy put FILE`")
 }
@@ -299,7 +299,7 @@ mod tests {
             author: None,
             rules: 1,
             bytes: 1,
-            state: "stored".to_owned(),
+            state: BundleState::Stored,
             since: 1,
         };
         let bundles = vec![bundle("abcd11"), bundle("abcd22"), bundle("ef0011")];

@@ -9,6 +9,7 @@ use nethical_cluster::runtime::api::{Handlers, Registration};
 use nethical_protocol::api::*;
 use nethical_protocol::control::caller::{Caller, Role};
 use nethical_protocol::control::{HoldScope, HoldSpec, LimitSpec, TenantSpec};
+use nethical_protocol::decision::ApprovalState;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::settings::quarantine::QuarantineSpec;
@@ -131,7 +132,7 @@ fn views() -> Vec<Box<dyn Any>> {
     let voters = vec![NodeId(1)];
     vec![
         Box::new(vec![TenantSpec::new("airline")]),
-        Box::new(approval(decision_id, "pending")),
+        Box::new(approval(decision_id, ApprovalState::Pending)),
         Box::new(super::entry(1)),
         Box::new(serde_json::from_value::<AgentView>(agent).expect("an agent")),
         Box::new(PolicyView {

@@ -19,7 +19,7 @@ use nethical_protocol::control::Proof;
 use nethical_protocol::control::caller::{Caller, Role};
 use nethical_protocol::decision::dry_run::{DryRunAnswer, DryRunResult};
 use nethical_protocol::decision::usage::UsageReport;
-use nethical_protocol::decision::{ActionOutcome, AuditPosition, Decision, ItemAnswer, Settlement};
+use nethical_protocol::decision::{ActionOutcome, AuditPosition, Decision, ItemAnswer, Settlement, SettlementState};
 use nethical_protocol::error::{Code, Problem, Redirect};
 use nethical_protocol::hook::UsageStatus;
 use nethical_protocol::ids::{DecisionId, GroupId};
@@ -70,7 +70,7 @@ impl Service for Scripted {
 
     fn settle(&self, decision: DecisionId, outcome: ActionOutcome, _: Option<String>) -> ServiceFuture<'_, Settlement> {
         let audit = AuditPosition { log: "dev/p/2/1".into(), leaf_index: 43, leaf_hash: String::new(), receipt: None };
-        let state = "committed".to_owned();
+        let state = SettlementState::Committed;
         let quota = vec![];
         let settlement = Settlement {
             decision_id: decision,

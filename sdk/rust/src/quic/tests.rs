@@ -7,7 +7,7 @@ use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{Connection, ServerConfig, VarInt};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 
-use nethical_protocol::decision::AuditPosition;
+use nethical_protocol::decision::{AuditPosition, SettlementState};
 use nethical_protocol::frame;
 use nethical_protocol::message::ALPN_CLIENT;
 
@@ -86,7 +86,7 @@ fn echo(number: u32, call: DecideV1) -> Vec<u8> {
 fn settled(number: u32, call: &SettleV1) -> Vec<u8> {
     let audit = AuditPosition { log: "dev/p/2/1".into(), leaf_index: 9, leaf_hash: String::new(), receipt: None };
     let decision_id = call.decision;
-    let state = "released".to_owned();
+    let state = SettlementState::Released;
     let settlement = Settlement {
         decision_id,
         state,
@@ -176,7 +176,7 @@ async fn settle_returns_the_settlement_or_the_error_from_the_node() {
     let server = authority.server(&node).await.expect("connected");
     let id: DecisionId = "2.1.42".parse().expect("an id");
     let settled = server.settle(id, ActionOutcome::Released, LONG).await.expect("settled");
-    assert_eq!((settled.decision_id, settled.state.as_str()), (id, "released"));
+    assert_eq!((settled.decision_id, settled.state), (id, SettlementState::Released));
     let refused = server.settle(id, ActionOutcome::Used(vec![]), LONG).await;
     assert_eq!(refused, Err(ClientError::Refused(Problem::new(Code::NoReservation, "none"))));
 }

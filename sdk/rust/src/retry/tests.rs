@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
+use nethical_protocol::decision::SettlementState;
 use nethical_protocol::decision::*;
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, LogId};
 
@@ -57,7 +58,7 @@ impl Transport for Scripted {
 
 fn settlement(decision_id: DecisionId) -> Settlement {
     let audit = AuditPosition { log: "dev/p/2/1".into(), leaf_index: 2, leaf_hash: String::new(), receipt: None };
-    let state = "committed".to_owned();
+    let state = SettlementState::Committed;
     let quota = vec![];
     Settlement {
         decision_id,

@@ -1,6 +1,6 @@
 //! Tests rulings for all combinations of decisions and caller capabilities.
 
-use nethical_protocol::decision::{AgentSummary, AuditPosition, Reason, Revision, Risk};
+use nethical_protocol::decision::{AgentSummary, ApprovalState, AuditPosition, Reason, Revision, Risk};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, LogId};
 
 use super::*;
@@ -45,8 +45,8 @@ fn transforms() -> Vec<Option<Transform>> {
 }
 
 fn approvals() -> Vec<Option<ApprovalRef>> {
-    let of = |state: &str| Some(ApprovalRef { id: ID, state: state.into(), expires_at_ns: None, is_grantable: false });
-    vec![None, of("pending"), of("used")]
+    let of = |state| Some(ApprovalRef { id: ID, state, expires_at_ns: None, is_grantable: false });
+    vec![None, of(ApprovalState::Pending), of(ApprovalState::Used)]
 }
 
 fn capability_cases() -> Vec<Capabilities> {

@@ -7,6 +7,7 @@ use nethical_audit::signing_keys::generations_from_api;
 use nethical_cluster::audit::signing;
 use nethical_cluster::audit::signing::key_store::{SigningKeyStore, public_key_of};
 use nethical_env::Clock;
+use nethical_protocol::api;
 use nethical_protocol::api::*;
 use nethical_protocol::ids::{GroupId, LogId, NodeId};
 
@@ -51,13 +52,15 @@ pub async fn collect(fleet: &Fleet) -> SigningKeyState {
 }
 
 fn describe_rotations(keys: &VerifierKeys) -> Vec<String> {
-    let is_rotating = |state: &str| ["distributing", "overlapping", "retiring"].contains(&state);
-    let rotating = keys.signing.iter().filter(|view| is_rotating(&view.state));
+    let at_rest = [api::SigningKeyState::Current, api::SigningKeyState::Retired];
+    let rotating = keys.signing.iter().filter(|view| !at_rest.contains(&view.state));
     rotating
         .map(|view| {
             format!(
                 "signing key generation {} is still in state {}, waiting for nodes {:?}",
-                view.generation, view.state, view.awaiting_nodes
+                view.generation,
+                view.state.as_str(),
+                view.awaiting_nodes
             )
         })
         .collect()

@@ -8,7 +8,7 @@ use rkyv::rancor::Error;
 
 use nethical_analysis::detect::taxonomy;
 use nethical_audit::leaf::{ChargeLeaf, LeafEvent, LeafV1, reason};
-use nethical_ledger::outcome::ApprovalState;
+use nethical_protocol::decision::ApprovalState;
 use nethical_protocol::taxonomy::Classification;
 
 use super::HOUR_NS;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use nethical_protocol::api::{ClusterKeyView, GetVerifierKeys, RotateKeys, RotateSpec, VerifierKeys};
+use nethical_protocol::api::{ClusterKeyView, GetVerifierKeys, RotateKeys, RotateSpec, SigningKeyState, VerifierKeys};
 
 use super::super::EndpointArgs;
 use crate::output::{self, Exit, Format, exit_error};
@@ -85,10 +85,10 @@ pub async fn run(args: RotateArgs, format: Format) -> anyhow::Result<()> {
 /// command always waits until a new key has reached the nodes. If `waits_for_retirement` is set, it
 /// also waits until the old key is destroyed.
 fn unfinished_rotation(keys: &VerifierKeys, waits_for_retirement: bool) -> Option<&ClusterKeyView> {
-    let is_unfinished = |view: &&ClusterKeyView| match view.state.as_str() {
-        "distributing" => true,
-        "overlapping" | "retiring" => waits_for_retirement,
-        _ => false,
+    let is_unfinished = |view: &&ClusterKeyView| match view.state {
+        SigningKeyState::Distributing => true,
+        SigningKeyState::Overlapping | SigningKeyState::Retiring => waits_for_retirement,
+        SigningKeyState::Current | SigningKeyState::Retired => false,
     };
     keys.signing.iter().find(is_unfinished)
 }

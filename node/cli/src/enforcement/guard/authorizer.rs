@@ -19,6 +19,7 @@ use nethical_client::ruling::result::{inspected, readable};
 use nethical_client::ruling::{Capabilities, Ruling, ruling_for};
 use nethical_client::{Action, ActionKind, Client, Decision, ItemAnswer};
 use nethical_protocol::api::GetCaller;
+use nethical_protocol::decision::ApprovalState;
 use nethical_protocol::limits::{NAME_BYTES_MAX, SESSION_PENDING_MAX};
 use nethical_protocol::request::TENANT_DEFAULT;
 
@@ -468,5 +469,7 @@ fn action_digest(action: &Action) -> String {
 /// inspect approved descriptions again, so it would forward the unredacted text next time.
 fn is_approved(decision: &Decision, action: &Action, ruling: &Ruling) -> bool {
     let is_unredacted = *ruling == Ruling::Go || action.kind != ActionKind::Observation;
-    ruling.allows() && is_unredacted && decision.approval.as_ref().is_some_and(|approval| approval.state == "used")
+    ruling.allows()
+        && is_unredacted
+        && decision.approval.as_ref().is_some_and(|approval| approval.state == ApprovalState::Used)
 }

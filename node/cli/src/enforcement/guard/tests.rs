@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use nethical_client::{Action, ActionKind, Code, ItemAnswer, Verdict};
-use nethical_protocol::decision::{ApprovalRef, Observed, Transform};
+use nethical_protocol::decision::{ApprovalRef, ApprovalState, Observed, Transform};
 
 use super::authorizer::{Authorizer, McpCaller};
 use super::exchange::{Disposition, Exchange};
@@ -53,16 +53,15 @@ impl Cluster {
         let (verdict, state) = match approvals {
             _ if has("block") => (Verdict::Block, None),
             _ if !escalates => (Verdict::Allow, None),
-            "approved" => (Verdict::Allow, Some("used")),
+            "approved" => (Verdict::Allow, Some(ApprovalState::Used)),
             "observed" => (Verdict::Allow, None),
-            "pending" => (Verdict::Escalate, Some("pending")),
+            "pending" => (Verdict::Escalate, Some(ApprovalState::Pending)),
             _ => (Verdict::Block, None),
         };
         let mut answer = decided(&action.request_id, 1, verdict);
         let decision = answer.result.as_mut().expect("a decision");
         let id = decision.decision_id;
-        decision.approval =
-            state.map(|state| ApprovalRef { id, state: state.into(), expires_at_ns: None, is_grantable: false });
+        decision.approval = state.map(|state| ApprovalRef { id, state, expires_at_ns: None, is_grantable: false });
         if escalates && approvals == "observed" {
             decision.observed = Some(Observed { verdict: Verdict::Escalate, reasons: Vec::new() });
         }

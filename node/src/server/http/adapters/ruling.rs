@@ -8,7 +8,7 @@ pub use nethical_client::ruling::{Capabilities, Ruling};
 use nethical_client::request::id;
 use nethical_client::ruling::ruling_for;
 use nethical_protocol::action::Action;
-use nethical_protocol::decision::{ItemAnswer, Reason};
+use nethical_protocol::decision::{ApprovalState, ItemAnswer, Reason};
 
 use crate::server::http::call::Call;
 use crate::server::submit::Item;
@@ -63,7 +63,7 @@ fn is_outdated(action: &Action, answer: &ItemAnswer) -> bool {
     let Some(replayed) = answer.result.as_ref().ok().filter(|decision| decision.replayed) else { return false };
 
     // An approver may have answered since.
-    if replayed.approval.as_ref().is_some_and(|approval| approval.state == "pending") {
+    if replayed.approval.as_ref().is_some_and(|approval| approval.state == ApprovalState::Pending) {
         return true;
     }
 

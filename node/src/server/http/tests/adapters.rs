@@ -1,6 +1,6 @@
 //! Tests the protocol adapters over HTTP, with the requests that their real clients send.
 
-use nethical_protocol::decision::{ApprovalRef, Decision, Obligation, Reservation, Verdict};
+use nethical_protocol::decision::{ApprovalRef, ApprovalState, Decision, Obligation, Reservation, Verdict};
 use nethical_protocol::request::TENANT_DEFAULT;
 
 use super::*;
@@ -80,7 +80,7 @@ async fn authzen_responses_include_obligations_approvals_and_the_request_id() {
     let mut asks = with_verdict(Verdict::Escalate);
     asks.approval = Some(ApprovalRef {
         id: asks.decision_id,
-        state: "pending".into(),
+        state: ApprovalState::Pending,
         expires_at_ns: Some(1_700_000_000_000_000_000),
         is_grantable: false,
     });

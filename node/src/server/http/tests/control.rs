@@ -214,7 +214,7 @@ async fn every_hold_approval_and_report_route_calls_the_service() {
             "GET",
             "/v1/approvals?tenant=t&state=pending&limit=5&cursor=2.1.9",
             Value::Null,
-            "ListApprovals ApprovalQuery { tenant: Some(\"t\"), home: None, user: None, tool: None, approver: None, state: Some(\"pending\"), cursor: Some(\"2.1.9\"), limit: Some(5) }",
+            "ListApprovals ApprovalQuery { tenant: Some(\"t\"), home: None, user: None, tool: None, approver: None, state: Some(Pending), cursor: Some(\"2.1.9\"), limit: Some(5) }",
         ),
         ("GET", "/v1/alarms?tenant=t", Value::Null, "ListAlarms AlarmQuery { tenant: Some(\"t\") }"),
         ("GET", "/v1/audit/fsck", Value::Null, "GetFsck"),

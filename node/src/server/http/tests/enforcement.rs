@@ -6,7 +6,7 @@ use envoy_types::pb::envoy::service::auth::v3::CheckResponse;
 use envoy_types::pb::envoy::service::auth::v3::check_response::HttpResponse;
 use envoy_types::pb::envoy::service::ratelimit::v3::RateLimitResponse;
 
-use nethical_protocol::decision::{ApprovalRef, Decision, Obligation, Transform, Verdict};
+use nethical_protocol::decision::{ApprovalRef, ApprovalState, Decision, Obligation, Transform, Verdict};
 
 use super::super::adapters::ext_mcp::{McpMessage, McpResult};
 use super::envoy::{CALL, LIMIT, call, check, hits, post};
@@ -117,15 +117,11 @@ fn decisions() -> Vec<Decision> {
         for (allowed, bundle) in [(true, "ab"), (false, "ab"), (true, "")] {
             for obligations in [&[][..], &["notify"], &["sandbox", "redact"]] {
                 for transform in [None, transform("args", r#"{"a":1}"#), transform("context", "{}")] {
-                    for approval in [None, Some("pending"), Some("used")] {
+                    for approval in [None, Some(ApprovalState::Pending), Some(ApprovalState::Used)] {
                         let mut found = with_verdict(verdict);
                         let id = found.decision_id;
-                        found.approval = approval.map(|state| ApprovalRef {
-                            id,
-                            state: state.into(),
-                            expires_at_ns: None,
-                            is_grantable: false,
-                        });
+                        found.approval =
+                            approval.map(|state| ApprovalRef { id, state, expires_at_ns: None, is_grantable: false });
                         found.obligations = obligations.iter().map(|id| Obligation { id: (*id).into() }).collect();
                         found.revision.bundle = bundle.into();
                         found.allowed = allowed;
@@ -298,8 +294,12 @@ async fn redacted_parameters_of_other_mcp_methods_replace_the_original_ones() {
 #[tokio::test]
 async fn claude_code_does_not_ask_at_the_terminal_about_a_call_that_must_be_redacted() {
     let mut waits = with_obligation(Verdict::Escalate, "redact");
-    waits.approval =
-        Some(ApprovalRef { id: waits.decision_id, state: "pending".into(), expires_at_ns: None, is_grantable: false });
+    waits.approval = Some(ApprovalRef {
+        id: waits.decision_id,
+        state: ApprovalState::Pending,
+        expires_at_ns: None,
+        is_grantable: false,
+    });
     let rig = rig(Scripted::with_decisions(vec![Ok(waits)])).await;
     let event = json!({ "hook_event_name": "PreToolUse", "tool_name": "Bash", "tool_input": { "command": "ls" } });
     let answer = rig.post("/hooks/claude-code", &event).await.json();

@@ -2,7 +2,7 @@
 //! would understand the responses.
 
 use nethical_protocol::action::ActionKind;
-use nethical_protocol::decision::{ApprovalRef, Decision, Obligation, Transform, Verdict};
+use nethical_protocol::decision::{ApprovalRef, ApprovalState, Decision, Obligation, Transform, Verdict};
 
 use super::*;
 use crate::server::scripted::{decision, overloaded, with_verdict};
@@ -19,7 +19,7 @@ fn shell(id: &str) -> Value {
 
 fn escalated() -> Decision {
     let id = decision("").decision_id;
-    let approval = ApprovalRef { id, state: "pending".into(), expires_at_ns: Some(9), is_grantable: false };
+    let approval = ApprovalRef { id, state: ApprovalState::Pending, expires_at_ns: Some(9), is_grantable: false };
     Decision { approval: Some(approval), ..with_verdict(Verdict::Escalate) }
 }
 
@@ -230,7 +230,7 @@ async fn no_failure_lets_a_tool_run() {
 
 #[tokio::test]
 async fn a_replayed_decision_is_made_again_if_its_approval_may_have_changed() {
-    let used = ApprovalRef { state: "used".into(), ..escalated().approval.expect("it has one") };
+    let used = ApprovalRef { state: ApprovalState::Used, ..escalated().approval.expect("it has one") };
     let allowed = Decision { approval: Some(used), ..decision("") };
     // A resumed call has its original id. A short id may belong to a second, identical call.
     for (id, replayed, current, expected) in [

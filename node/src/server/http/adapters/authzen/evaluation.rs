@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 
 use nethical_client::ruling::{Capabilities, FULFILLED, fulfils, ruling_for};
 use nethical_protocol::decision::dry_run::{DryRunAnswer, DryRunResult};
-use nethical_protocol::decision::{Decision, ItemAnswer, Obligation, Reason, Verdict};
+use nethical_protocol::decision::{ApprovalState, Decision, ItemAnswer, Obligation, Reason, Verdict};
 use nethical_protocol::error::Problem;
 use nethical_protocol::fields::JsonFields;
 use nethical_protocol::ids::DecisionId;
@@ -93,7 +93,7 @@ impl Evaluation {
             kind: TERMINATION_OBLIGATION,
             properties: Properties::Subject(agent),
         });
-        let is_pending = decision.approval.as_ref().is_some_and(|approval| approval.state == "pending");
+        let is_pending = decision.approval.as_ref().is_some_and(|approval| approval.state == ApprovalState::Pending);
         let extra = ExtraContext {
             tenant: &request.action.tenant,
             evaluation_id: Some(decision.decision_id),

@@ -12,6 +12,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use nethical_cli::enforcement::hook::withheld_result;
+use nethical_protocol::decision::ApprovalState;
 use nethical_protocol::decision::usage::UsageFormat;
 use nethical_protocol::json::Json;
 
@@ -103,7 +104,7 @@ fn tool_call_response(enforced: &EnforcedDecision, params: &HookParams) -> Json 
 
 fn is_approved(enforced: &EnforcedDecision) -> bool {
     let approval = enforced.answer.result.as_ref().ok().and_then(|decision| decision.approval.as_ref());
-    approval.is_some_and(|approval| approval.state == "used")
+    approval.is_some_and(|approval| approval.state == ApprovalState::Used)
 }
 
 /// Builds the response to a reported prompt or tool result. It can replace a result

@@ -4,7 +4,7 @@
 use nethical_client::request::{id, refuse};
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::dry_run::DryRunResult;
-use nethical_protocol::decision::{ApprovalRef, AuditPosition, Decision, ItemAnswer, Verdict};
+use nethical_protocol::decision::{ApprovalRef, ApprovalState, AuditPosition, Decision, ItemAnswer, Verdict};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, LogId};
 
@@ -29,7 +29,7 @@ pub(super) fn without_id(text: &str) -> String {
 
 fn to_decision(dry_run: DryRunResult) -> Decision {
     let pending =
-        ApprovalRef { id: PLACEHOLDER_ID, state: "pending".to_owned(), expires_at_ns: None, is_grantable: false };
+        ApprovalRef { id: PLACEHOLDER_ID, state: ApprovalState::Pending, expires_at_ns: None, is_grantable: false };
     Decision {
         request_id: dry_run.request_id,
         decision_id: PLACEHOLDER_ID,

@@ -12,6 +12,7 @@ use nethical_client::request::id;
 use nethical_client::ruling::observation::Source;
 use nethical_cluster::runtime::api::HookEvent;
 use nethical_protocol::action::Action;
+use nethical_protocol::decision::ApprovalState;
 
 use super::super::ruling::EnforcedDecision;
 use crate::server::http::call::Call;
@@ -50,7 +51,7 @@ impl<'a> EventReporter<'a> {
     /// refers to, if any.
     pub async fn report_decision(&self, enforced: &EnforcedDecision, prompts_user: bool) {
         let approval = enforced.answer.result.as_ref().ok().and_then(|decision| decision.approval.as_ref());
-        let pending = approval.filter(|approval| approval.state == "pending").map(|approval| approval.id);
+        let pending = approval.filter(|approval| approval.state == ApprovalState::Pending).map(|approval| approval.id);
         let call = self.tool_call.clone().unwrap_or_default();
         self.report(HookEvent::ToolCallRequested { call, pending, prompts_user }).await;
     }
