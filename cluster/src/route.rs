@@ -346,23 +346,24 @@ impl Decider {
     /// partition, because that node may have left the cluster and would never respond.
     fn presumed_leader(&self, group: GroupId) -> Option<NodeId> {
         let local_node = self.router.options.node;
-        let topology = self.router.topology.latest();
-        let runs_on = |node: &NodeId| topology.placement(group).is_some_and(|placement| placement.runs_on(*node));
-        let hinted = || {
-            let hint = self.leader_hints.lock().get(&group).copied()?;
-            sometimes!(!runs_on(&hint), "a leader hint named a node without a replica");
-            Some(hint).filter(runs_on)
-        };
-        let any_holder = || self.router.topology.holders(group).into_iter().find(|node| *node != local_node);
-        // A replica on a stalled disk does not learn the results of elections.
-        let trusts_local_replica =
-            self.router.topology.is_stable_on_node(group) && !self.router.replicas.wal.is_stalled();
-        let leader = self
-            .router
-            .replicas
-            .known_leader(group)
-            .or_else(|| if trusts_local_replica { None } else { hinted().or_else(any_holder) });
-        leader.filter(|node| *node != local_node)
+        if let Some(leader) = self.router.replicas.known_leader(group) {
+            return if leader == local_node { None } else { Some(leader) };
+        }
+        // The local replica will learn the result of the election, unless its disk is stalled.
+        if self.router.topology.is_stable_on_node(group) && !self.router.replicas.wal.is_stalled() {
+            return None;
+        }
+
+        let hint = self.leader_hints.lock().get(&group).copied();
+        if let Some(hint) = hint {
+            let topology = self.router.topology.latest();
+            let has_replica = topology.placement(group).is_some_and(|placement| placement.runs_on(hint));
+            sometimes!(!has_replica, "a leader hint named a node without a replica");
+            if has_replica {
+                return if hint == local_node { None } else { Some(hint) };
+            }
+        }
+        self.router.topology.holders(group).into_iter().find(|node| *node != local_node)
     }
 
     /// Updates the partition's circuit breaker and its leader hint, the node to try next, after

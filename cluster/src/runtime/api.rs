@@ -390,7 +390,8 @@ impl Handlers {
     fn find(&self, route: &Route) -> Result<&(dyn Any + Send + Sync), Problem> {
         let is_served_before_join =
             [GetStatus::ROUTE.name, ListMembers::ROUTE.name, GetCaller::ROUTE.name].contains(&route.name);
-        if let Some(topology) = self.topology.as_ref().filter(|_| !is_served_before_join)
+        if !is_served_before_join
+            && let Some(topology) = &self.topology
             && let Err(problem) = check_joined(&topology.latest())
         {
             sometimes!(true, "an operation was refused before the node had joined");

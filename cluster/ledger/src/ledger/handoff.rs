@@ -256,7 +256,9 @@ impl Ledger {
     pub(super) fn absorb(&mut self, part: Self) {
         for (key, agent) in part.agents.iter() {
             sometimes!(agent.hold.is_some(), "a hold was handed off with its agent");
-            agent.hold.into_iter().for_each(|hold| self.set_timer(hold.until_ns, Timer::Agent(*key)));
+            if let Some(hold) = agent.hold {
+                self.set_timer(hold.until_ns, Timer::Agent(*key));
+            }
             self.agents.insert(*key, *agent);
             // This partition stores the agent's name in encrypted form, using its own key for the
             // agent. Mark that key as used. Otherwise, erasing the agent would not destroy the key.

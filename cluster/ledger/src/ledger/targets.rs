@@ -51,7 +51,9 @@ impl Ledger {
         let until_ns = match command.change {
             TargetChangeV1::Approve { ttl_s, author } => self.approve_targets(command, ttl_s, author),
             TargetChangeV1::Revoke => {
-                ids.iter().for_each(|id| self.targets.approved.remove(*id));
+                for id in ids {
+                    self.targets.approved.remove(*id);
+                }
                 0
             }
         };
