@@ -82,8 +82,12 @@ fn agents_share_a_result_for_arguments_between_two_thresholds() {
         r#"@id("a") forbid(principal in Tenant::"airline", action, resource)
         when { context.args has seats && context.args.seats > 9 };"#,
     );
-    let found = [("a", 1), ("b", -8), ("c", 9), ("d", 10), ("e", 500)].map(|(agent, seats)| {
+    let misses_of = |agent, seats: i64| {
         misses(&bundle, PolicyInput { agent, ..called("book", 0) }, &format!(r#"{{"seats": {seats}}}"#))
-    });
-    assert_eq!(found, [2, 0, 1, 1, 0]);
+    };
+    assert_eq!(misses_of("a", 1), 2, "the cache is empty");
+    assert_eq!(misses_of("b", -8), 0, "also below the threshold");
+    assert_eq!(misses_of("c", 9), 1, "the first call at the threshold");
+    assert_eq!(misses_of("d", 10), 1, "the first call above the threshold");
+    assert_eq!(misses_of("e", 500), 0, "also above the threshold");
 }
