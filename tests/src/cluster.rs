@@ -6,21 +6,20 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::sync::OnceLock;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, ensure};
 use serde_json::Value;
 
 use nethical_client::{Client, Protocol};
 use nethical_launcher::ports::Ports;
 use nethical_launcher::process::{Process, clear_inherited_settings, log_tail};
 
+use crate::http::send_http;
 use crate::permit::ClusterPermit;
-
-/// How long a cluster may take to become ready. It is generous because the host may be busy.
-const READY_TIMEOUT: Duration = Duration::from_secs(90);
+use crate::wait::{assert_read_only, wait_for, wait_until_ready};
 
 /// Number of consecutive ports that are reserved for a cluster of up to ten nodes. Node k uses the
 /// offsets k (HTTP), 10 + k (QUIC) and 110 + k (peers).
@@ -78,7 +77,7 @@ fn build() -> anyhow::Result<PathBuf> {
         .current_dir(root)
         .stderr(Stdio::inherit())
         .output()?;
-    anyhow::ensure!(output.status.success(), "cargo build: {}", output.status);
+    ensure!(output.status.success(), "cargo build: {}", output.status);
 
     // The path depends on Cargo's configuration, such as `build.target-dir` and `build.target`.
     let messages = String::from_utf8_lossy(&output.stdout);
@@ -171,19 +170,14 @@ impl Cluster {
             .stderr(File::create(&err_path)?);
         self.dev = Some(Process::spawn(&mut dev)?);
         for node in 1..=self.nodes() {
-            self.wait_ready(node)?;
+            self.wait_ready(node);
         }
         // Wait until `nethical dev` prints the endpoints, which it does once it sees that all nodes
         // are ready. If a test killed a node before that, `nethical dev` would stop all nodes.
-        let started_at = Instant::now();
-        while std::fs::metadata(&out_path)?.len() == 0 {
-            let stderr = std::fs::read_to_string(&err_path)?;
-            anyhow::ensure!(
-                started_at.elapsed() < READY_TIMEOUT,
-                "`nethical dev` did not report ready nodes: {stderr}"
-            );
-            pause(Duration::from_millis(50));
-        }
+        wait_for("the endpoints from `nethical dev`", || {
+            ensure!(std::fs::metadata(&out_path)?.len() > 0, "it has printed nothing");
+            Ok(())
+        });
         Ok(())
     }
 
@@ -193,19 +187,46 @@ impl Cluster {
     }
 
     /// Waits until a node is ready.
-    pub fn wait_ready(&mut self, node: u16) -> anyhow::Result<()> {
-        let started_at = Instant::now();
-        loop {
-            if self.get(node, "/readyz").is_ok() {
-                return Ok(());
-            }
-            if started_at.elapsed() > READY_TIMEOUT {
-                let tail = log_tail(&self.dir(node).join("log"));
-                let dev = std::fs::read_to_string(self.data.path().join("dev.err")).unwrap_or_default();
-                bail!("node {node} is not ready: {:?}\n{dev}{tail}", self.get(node, "/readyz?verbose"));
-            }
-            pause(Duration::from_millis(100));
-        }
+    #[track_caller]
+    pub fn wait_ready(&self, node: u16) {
+        wait_until_ready(&self.http(node));
+    }
+
+    /// Waits until `node` reports that all nodes are ready and all partitions can make decisions.
+    #[track_caller]
+    pub fn wait_until_healthy(&self, node: u16) {
+        wait_for("a healthy cluster", || check_condition(&self.get(node, "/v1/status")?, &["healthy"]));
+    }
+
+    /// Waits until `node` reports that all partitions can make decisions, even if a node is down.
+    #[track_caller]
+    pub fn wait_until_available(&self, node: u16) {
+        wait_for("an available cluster", || check_condition(&self.get(node, "/v1/status")?, &["healthy", "degraded"]));
+    }
+
+    /// Polls a path with GET requests until the response satisfies `is_expected`, and returns that response.
+    #[track_caller]
+    pub fn wait_for_response(&self, node: u16, path: &str, is_expected: impl Fn(&Value) -> bool) -> Value {
+        wait_for(&format!("the expected response to {path} from node {node}"), || {
+            let response = self.get(node, path)?;
+            ensure!(is_expected(&response), "{response}");
+            Ok(response)
+        })
+    }
+
+    /// Polls a read-only command, such as `node list`, until it exits with 0 and its JSON output satisfies
+    /// `is_expected`. Returns that output. Panics if the command is not known to be read-only.
+    #[track_caller]
+    pub fn wait_for_json(&self, node: u16, line: &str, is_expected: impl Fn(&Value) -> bool) -> Value {
+        assert_read_only(&format!("nethical {line}"));
+        let args: Vec<&str> = line.split(' ').collect();
+        wait_for(&format!("the expected output of `{line}` from node {node}"), || {
+            let output = self.cli_output(node, &args)?;
+            let printed = serde_json::from_slice(&output.stdout).unwrap_or_default();
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            ensure!(output.status.success() && is_expected(&printed), "{}: {printed}\n{stderr}", output.status);
+            Ok(printed)
+        })
     }
 
     /// Returns a node's directory.
@@ -243,23 +264,29 @@ impl Cluster {
         }
     }
 
-    /// Runs a CLI command against a node. Returns its exit code and its JSON output.
+    /// Runs a CLI command against a node. Returns its exit code and its JSON output. If the command
+    /// fails, its standard error becomes part of the test's output.
     pub fn cli(&self, node: u16, args: &[&str]) -> anyhow::Result<(i32, Value)> {
-        let output = nethical()
+        let output = self.cli_output(node, args)?;
+        print_failure(&args.join(" "), &output);
+        let value = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
+        Ok((output.status.code().unwrap_or(-1), value))
+    }
+
+    fn cli_output(&self, node: u16, args: &[&str]) -> std::io::Result<Output> {
+        nethical()
             .args(args)
             .args(["--endpoint", &self.http(node), "-o", "json"])
             .env("NETHICAL_TOKEN", self.token())
             .env("NETHICAL_CA", self.data.path().join("ca").join("ca.pem"))
-            .output()?;
-        let value = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
-        Ok((output.status.code().unwrap_or(-1), value))
+            .output()
     }
 
     /// Sends a GET request to a node's HTTP listener. Fails unless the status is 200.
     pub fn get(&self, node: u16, path: &str) -> anyhow::Result<Value> {
         let token = (!path.starts_with("/readyz")).then(|| self.token());
         let (status, body) = send_http(&self.http(node), token, "GET", path, None)?;
-        anyhow::ensure!(status == 200, "{path}: {status}: {body}");
+        ensure!(status == 200, "{path}: {status}: {body}");
         Ok(serde_json::from_str(&body).unwrap_or(Value::String(body)))
     }
 
@@ -299,28 +326,21 @@ impl Cluster {
     /// exits.
     pub fn stop_node(&self, node: u16) -> anyhow::Result<String> {
         self.signal_and_wait(node, rustix::process::Signal::TERM)?;
-        let started_at = Instant::now();
         let prefix = format!("node {node} exited");
-        loop {
+        Ok(wait_for(&format!("`nethical dev` to report the exit of node {node}"), || {
             let stderr = std::fs::read_to_string(self.data.path().join("dev.err"))?;
-            if let Some(line) = stderr.lines().find(|line| line.starts_with(&prefix)) {
-                return Ok(line.to_owned());
-            }
-            anyhow::ensure!(
-                started_at.elapsed() < READY_TIMEOUT,
-                "`nethical dev` did not report node {node}'s exit: {stderr}"
-            );
-            pause(Duration::from_millis(100));
-        }
+            let line = stderr.lines().find(|line| line.starts_with(&prefix));
+            line.map(str::to_owned).with_context(|| format!("it has printed: {stderr}"))
+        }))
     }
 
     fn signal_and_wait(&self, node: u16, signal: rustix::process::Signal) -> anyhow::Result<()> {
         let pid = rustix::process::Pid::from_raw(self.pid(node)?).context("a pid")?;
         rustix::process::kill_process(pid, signal)?;
-        let started_at = Instant::now();
-        while self.is_running(pid) && started_at.elapsed() < Duration::from_secs(10) {
-            pause(Duration::from_millis(20));
-        }
+        wait_for(&format!("the exit of node {node}"), || {
+            ensure!(!self.is_running(pid), "it is still running");
+            Ok(())
+        });
         Ok(())
     }
 
@@ -338,7 +358,8 @@ impl Cluster {
         let process = spawn_quietly(nethical().args(["node", "--config"]).arg(self.dir(node).join("config.toml")))?;
         std::fs::write(self.dir(node).join("pid"), process.id().to_string())?;
         self.restarted.push(process);
-        self.wait_ready(node)
+        self.wait_ready(node);
+        Ok(())
     }
 
     /// Returns the node that leads the most partitions, according to node `via_node`.
@@ -376,6 +397,13 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("`nethical dev`:\n{}", log_tail(&self.data.path().join("dev.err")));
+            for node in 1..=self.nodes() {
+                eprintln!("node {node}:\n{}", log_tail(&self.dir(node).join("log")));
+            }
+        }
+
         for node in 1..=self.nodes() {
             let _ = self.kill(node);
         }
@@ -383,38 +411,21 @@ impl Drop for Cluster {
     }
 }
 
-/// Sleeps between two polls of another process.
-pub fn pause(wait: Duration) {
-    std::thread::sleep(wait);
+/// Fails with the diagnosis unless the cluster's `status` has one of the given conditions.
+pub(crate) fn check_condition(status: &Value, conditions: &[&str]) -> anyhow::Result<()> {
+    let condition = status["condition"].as_str().unwrap_or_default();
+    ensure!(conditions.contains(&condition), "{condition}: {} {}", status["summary"], status["details"]);
+    Ok(())
 }
 
-/// Sends an HTTP/1.1 request over a new connection. The request is written directly to the socket,
-/// so that tests can send invalid bodies.
-fn send_http(
-    base: &str,
-    token: Option<String>,
-    method: &str,
-    path: &str,
-    body: Option<&[u8]>,
-) -> anyhow::Result<(u16, String)> {
-    use std::io::{Read, Write};
-    let address = base.strip_prefix("http://").context("an http endpoint")?;
-    let mut stream = std::net::TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(Duration::from_secs(30)))?;
-    let body = body.unwrap_or_default();
-    let credential = token.map(|token| format!("authorization: Bearer {token}\r\n")).unwrap_or_default();
-    let header = format!(
-        "{method} {path} HTTP/1.1\r\nhost: {address}\r\n{credential}connection: close\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n",
-        body.len()
-    );
-    stream.write_all(header.as_bytes())?;
-    // Ignore write errors: a listener that refuses the request early may close the connection
-    // before it has read the body.
-    let _ = stream.write_all(body);
-    let mut response = Vec::new();
-    let _ = stream.read_to_end(&mut response);
-    let text = String::from_utf8_lossy(&response);
-    let (header, body) = text.split_once("\r\n\r\n").context("no HTTP response")?;
-    let status = header.split_whitespace().nth(1).context("no status")?.parse()?;
-    Ok((status, body.to_owned()))
+/// Prints the standard error of a command that has failed, for callers that only see its JSON output.
+pub(crate) fn print_failure(line: &str, output: &Output) {
+    if !output.status.success() {
+        eprintln!("`{line}`: {}\n{}", output.status, String::from_utf8_lossy(&output.stderr));
+    }
+}
+
+/// Lets time pass. To wait for a state, use [`wait_for`] instead.
+pub fn pause(wait: Duration) {
+    std::thread::sleep(wait);
 }

@@ -12,9 +12,11 @@ use sha2::{Digest, Sha256};
 
 pub mod cluster;
 pub mod history;
+mod http;
 pub mod machines;
 pub mod permit;
 pub mod shared;
+pub mod wait;
 
 /// Computes the RFC 6962 hash of a base64-encoded Merkle tree leaf and returns it as hex. The
 /// implementation is independent of the code under test.

@@ -6,18 +6,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
 
+use anyhow::ensure;
 use serde_json::Value;
 
 use nethical_launcher::ports::Ports;
 use nethical_launcher::process::{Process, clear_inherited_settings};
 
-use crate::cluster::{binary, isolated_directories, pause};
+use crate::cluster::{binary, check_condition, isolated_directories, print_failure};
 use crate::permit::ClusterPermit;
-
-/// How long to wait for a condition. It is generous because the host may be busy.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
+use crate::wait::{assert_read_only, wait_for};
 
 /// The HTTP, QUIC and peer ports that `nethical init` assigns to the first node on a host.
 const DEFAULT_PORTS: [u16; 3] = [8000, 9000, 9100];
@@ -154,6 +152,7 @@ impl Machines {
     /// if the output is not JSON.
     pub fn json(&self, line: &str) -> Value {
         let output = self.shell(&format!("{line} -o json")).output().expect("a shell");
+        print_failure(line, &output);
         serde_json::from_slice(&output.stdout).unwrap_or_default()
     }
 
@@ -164,22 +163,56 @@ impl Machines {
         assert!(report["errors"] == 0 && report["achieved_rps"].as_f64() > Some(0.0), "{report}");
     }
 
-    /// Repeats a shell command until its output contains `fragment`, and returns that output. Panics
-    /// after 90 seconds.
+    /// Runs `nethical load` in the background, one run after another, until [`Machines::finish_load`].
+    pub fn start_load(&mut self, options: &str) {
+        let run = format!("echo >>load.runs; nethical load {options} -o json >>load.json 2>>load.err");
+        self.spawn("load", &format!("until [ -e load.stop ]; do {run}; done; echo done >load.finished"));
+    }
+
+    /// Waits for the end of the current background run, and asserts that every run decided all its actions.
+    pub fn finish_load(&self) {
+        self.run_ok("touch load.stop");
+        self.wait_for_output("cat load.finished", "done");
+
+        let runs = self.run_ok("cat load.runs").lines().count();
+        let printed = self.run_ok("cat load.json");
+        let reports: Vec<Value> = serde_json::Deserializer::from_str(&printed).into_iter().flatten().collect();
+        assert!(
+            reports.len() == runs && reports.iter().all(|report| report["errors"] == 0),
+            "{runs} runs:\n{printed}\n{}",
+            self.run_ok("cat load.err")
+        );
+    }
+
+    /// Polls a read-only command until its output contains `fragment`, and returns that output. Panics
+    /// if `line` is not a single command that is known to be read-only.
+    #[track_caller]
     pub fn wait_for_output(&self, line: &str, fragment: &str) -> String {
-        let started_at = Instant::now();
-        loop {
-            let (_, printed) = self.run(line);
-            if printed.contains(fragment) {
-                return printed;
-            }
-            assert!(
-                started_at.elapsed() < WAIT_TIMEOUT,
-                "{line} did not print {fragment:?}:\n{printed}\n{}",
-                self.run("tail -n 8 *.log").1
-            );
-            pause(Duration::from_millis(200));
-        }
+        assert_read_only(line);
+        wait_for(&format!("{fragment:?} in the output of `{line}`"), || {
+            let (code, printed) = self.run(line);
+            ensure!(printed.contains(fragment), "exit code {code}: {printed}");
+            Ok(printed)
+        })
+    }
+
+    /// Waits until `nethical status` reports that all nodes are ready and all partitions can make decisions.
+    #[track_caller]
+    pub fn wait_until_healthy(&self) {
+        wait_for("a healthy cluster", || check_condition(&self.status()?, &["healthy"]));
+    }
+
+    /// Waits until `nethical status` reports that all partitions can make decisions, even if a node is down.
+    #[track_caller]
+    pub fn wait_until_available(&self) {
+        wait_for("an available cluster", || check_condition(&self.status()?, &["healthy", "degraded"]));
+    }
+
+    fn status(&self) -> anyhow::Result<Value> {
+        let output = self.shell("nethical status -o json").output()?;
+        let status: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        ensure!(status["condition"].is_string(), "{}", String::from_utf8_lossy(&output.stderr));
+        Ok(status)
     }
 
     /// Starts the given nodes of the cluster whose directory is `cluster`, on reserved ports.
@@ -208,5 +241,13 @@ impl Machines {
     /// Kills the nodes whose directories are below `prefix` (`kill -9`).
     pub fn kill(&mut self, prefix: &str) {
         self.nodes.retain(|name, _| !Path::new(name).starts_with(prefix));
+    }
+}
+
+impl Drop for Machines {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.run("tail -n 20 *.log").1);
+        }
     }
 }

@@ -11,17 +11,13 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
+use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
-use nethical_tests::cluster::{Cluster, binary, pause};
+use nethical_tests::cluster::{Cluster, binary};
+use nethical_tests::wait::wait_for;
 use nethical_tests::{required_path, shared};
-
-/// How long to wait until the cluster log contains a checkpoint of each audit log, and until the
-/// checkpoints cover all decisions. On a slow disk, a checkpoint is still published on time, but it
-/// may not cover the newest records.
-const CLUSTER_LOG_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn acceptance(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("acceptance").join(name)
@@ -96,27 +92,24 @@ fn verify_log(verifier: &Verifier, prefix: &str, vkey: &str, cosigners: &[String
     )
 }
 
-/// Waits until `predicate` returns `true`. Panics with the message `what` on timeout.
-fn wait_until(what: &str, predicate: impl Fn() -> bool) {
-    let started_at = std::time::Instant::now();
-    while !predicate() {
-        assert!(started_at.elapsed() < CLUSTER_LOG_TIMEOUT, "{what}");
-        pause(Duration::from_millis(200));
-    }
-}
-
 /// Returns the number of leaves that a published checkpoint covers.
-fn published_size(cluster: &Cluster, node: u16, log: &str) -> Option<u64> {
-    let note = cluster.get(node, &format!("/log/{log}/checkpoint")).ok()?;
-    note.as_str()?.lines().nth(1)?.parse().ok()
+fn published_size(cluster: &Cluster, node: u16, log: &str) -> anyhow::Result<u64> {
+    let note = cluster.get(node, &format!("/log/{log}/checkpoint"))?;
+    let size = note.as_str().and_then(|note| note.lines().nth(1)).context("the checkpoint has no size")?;
+    Ok(size.parse()?)
 }
 
-/// Waits until the checkpoints that each node publishes cover all decisions.
+/// Waits until the checkpoints that each node publishes cover all decisions. On a slow disk, a
+/// checkpoint is still published on time, but it may not cover the newest records.
 fn await_checkpoints(cluster: &Cluster, logs: usize, decided: u64) {
     for node in 1..=3 {
-        wait_until(&format!("the checkpoints of node {node} do not cover {decided} decisions"), || {
-            let sizes = (2..2 + logs).map(|log| published_size(cluster, node, &log.to_string()));
-            sizes.sum::<Option<u64>>().is_some_and(|leaves| leaves >= decided)
+        wait_for(&format!("checkpoints of node {node} that cover {decided} decisions"), || {
+            let mut leaves = 0;
+            for log in 2..2 + logs {
+                leaves += published_size(cluster, node, &log.to_string())?;
+            }
+            ensure!(leaves >= decided, "they cover {leaves} leaves");
+            Ok(())
         });
     }
 }
@@ -124,15 +117,11 @@ fn await_checkpoints(cluster: &Cluster, logs: usize, decided: u64) {
 /// Like [`verify_log`], but waits until `lines` replicas have cosigned the checkpoint. Waiting is
 /// necessary because a checkpoint omits the cosignatures of replicas with a slow disk.
 fn wait_for_cosignatures(verifier: &Verifier, prefix: &str, vkey: &str, cosigners: &[String], lines: usize) -> Value {
-    let started_at = std::time::Instant::now();
-    loop {
+    wait_for(&format!("cosignatures from {lines} replicas"), || {
         let found = verify_log(verifier, prefix, vkey, cosigners).expect("it verifies");
-        if found["cosigners"].as_array().map(Vec::len) == Some(lines) {
-            return found;
-        }
-        assert!(started_at.elapsed() < CLUSTER_LOG_TIMEOUT, "expected cosignatures from {lines} replicas: {found}");
-        pause(Duration::from_millis(200));
-    }
+        ensure!(found["cosigners"].as_array().map(Vec::len) == Some(lines), "{found}");
+        Ok(found)
+    })
 }
 
 /// Verifies every audit log on every node with each verifier. Returns the total number of leaves.
@@ -160,8 +149,10 @@ fn check_cluster_log(cluster: &Cluster, verifiers: &[Verifier], logs: &[String],
     let (_, above) = cluster.cli(3, &["audit", "key", "vkey", "--cluster"]).expect("it runs");
     let above = strings(&above);
     for node in 1..=3 {
-        wait_until("the cluster log is missing checkpoints", || {
-            published_size(cluster, node, "cluster").is_some_and(|size| size >= logs.len() as u64)
+        wait_for("a checkpoint of each audit log in the cluster log", || {
+            let size = published_size(cluster, node, "cluster")?;
+            ensure!(size >= logs.len() as u64, "it has {size} checkpoints");
+            Ok(())
         });
     }
     for (verifier, node) in verifiers.iter().flat_map(|verifier| (1..=3).map(move |node| (verifier, node))) {
@@ -200,13 +191,17 @@ fn check_key_rotation(cluster: &Cluster, verifiers: &[Verifier], old: &[String])
         verifiers.iter().flat_map(|verifier| (1..=3).map(move |node| (verifier, node))).collect();
     let on = |node: u16| format!("{}/log/2", cluster.http(node));
     for (verifier, node) in &verifier_nodes {
-        wait_until("the new key signs", || verify_log(verifier, &on(*node), &new[0], &[]).is_ok());
+        wait_for("a signature by the new key", || {
+            verify_log(verifier, &on(*node), &new[0], &[]).map_err(anyhow::Error::msg)
+        });
         verify_log(verifier, &on(*node), &old[0], &[]).expect("the old key still signs");
     }
     let (code, output) = cluster.cli(3, &["audit", "key", "rotate", "--now"]).expect("it runs");
     assert_eq!(code, 0, "{output}");
     for (verifier, node) in &verifier_nodes {
-        wait_until("the old key stops signing", || verify_log(verifier, &on(*node), &old[0], &[]).is_err());
+        wait_for("the retirement of the old key", || {
+            verify_log(verifier, &on(*node), &old[0], &[]).err().context("it still signs")
+        });
         verify_log(verifier, &on(*node), &new[0], &[]).expect("the new key signs alone");
     }
     let (code, output) = cluster.cli(1, &["audit", "verify"]).expect("it runs");
@@ -246,12 +241,14 @@ fn third_party_verifiers_accept_every_log_on_every_node_and_reject_tampering() {
     // While node 3 is down, only two of the three replicas store and cosign decisions. After node 3
     // restarts, its copy of the log must verify too.
     cluster.kill(3).expect("killed");
+    cluster.wait_until_available(1);
     assert!(decide(&cluster, 1, 200) > 0, "two of three decide");
     let prefix = format!("{}/log/2", cluster.http(1));
     for verifier in &verifiers {
         wait_for_cosignatures(verifier, &prefix, &logs[0], &cosigners, 2);
     }
     cluster.restart(3).expect("it starts");
+    cluster.wait_until_healthy(3);
     let prefix = format!("{}/log/2", cluster.http(3));
     for verifier in &verifiers {
         verify_log(verifier, &prefix, &logs[0], &cosigners).expect("the restarted node's log verifies");

@@ -33,17 +33,6 @@ fn call_in(cluster: &Cluster, tenant: &str, agent: &str, usd: u64, context: &Val
     cluster.post(1, "/v1/decisions", call.to_string().as_bytes()).expect("an answer").1
 }
 
-/// Repeats a call for one dollar until it is allowed. Refusals are cached for a short time.
-fn await_allowed(cluster: &Cluster, agent: &str) {
-    for _ in 0..40 {
-        if call(cluster, agent, 1)["verdict"] == "allow" {
-            return;
-        }
-        pause(Duration::from_millis(500));
-    }
-    panic!("{agent} is still denied");
-}
-
 fn assert_spent(cluster: &Cluster, usd: i64) {
     let micros = usd * 1_000_000;
     let usage = ok(cluster, "limit usage refunds ada --user uma");
@@ -88,8 +77,11 @@ fn an_adjustment_reaches_all_partitions_and_all_totals() {
     let entry = cluster.get(1, &path).expect("an entry");
     assert!(entry["body"]["reason"] == "outage" && entry["details"]["decision"] == id, "{entry}");
 
+    // A partition caches the refusal of a lease for one second, and no read shows that cache.
+    pause(Duration::from_millis(1_500));
     for agent in AGENTS {
-        await_allowed(cluster, agent);
+        let decision = call(cluster, agent, 1);
+        assert_eq!(decision["verdict"], "allow", "{decision}");
     }
     assert_spent(cluster, 16);
 

@@ -10,7 +10,7 @@ fn create(machines: &mut Machines, name: &str) {
     machines.set_variable("NETHICAL_ENDPOINT", endpoint(&host));
     let own = node_variables(name, &host);
     machines.start_with(name, &format!("{own} NETHICAL_LISTENER_ADMIN_TOKEN=$NETHICAL_TOKEN"));
-    machines.wait_for_output("nethical policy show", "base");
+    machines.wait_until_healthy();
 }
 
 fn with_example() -> Machines {

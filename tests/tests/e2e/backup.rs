@@ -7,16 +7,15 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::ensure;
 use serde_json::{Value, json};
 
-use nethical_tests::cluster::pause;
 use nethical_tests::machines::{Machines, endpoint, node_variables, peer_address};
 use nethical_tests::required_path;
+use nethical_tests::wait::wait_for;
 
 const PAGE: &str = include_str!("../../../docs/operations/disaster-recovery.md");
 const ALL_NODES: &[u32] = &[1, 2, 3];
-/// Text that appears in the output of `nethical status -o json` when the cluster is healthy.
-const HEALTHY: &str = r#""condition": "healthy""#;
 
 /// A cluster named `zoo` with one tenant, and the host address on which it will be restored.
 struct BackedUpCluster {
@@ -53,7 +52,7 @@ impl BackedUpCluster {
         machines.set_variable("NETHICAL_TOKEN", machines.run_ok("cat zoo/admin-token").trim());
         machines.set_variable("NETHICAL_ENDPOINT", endpoint(&host));
         machines.start("zoo", nodes);
-        machines.wait_for_output("nethical status -o json", HEALTHY);
+        machines.wait_until_healthy();
         machines.run_ok("nethical tenant put bank && nethical limit set bank cap --lifetime 3 --key agent --tool pay");
         Self { machines, successor }
     }
@@ -74,6 +73,23 @@ impl BackedUpCluster {
         let answer = self.submit_action(agent, tool, "$NETHICAL_TOKEN");
         let verdict = answer["allowed"].as_bool().map(|is_allowed| if is_allowed { "allow" } else { "deny" });
         verdict.or(answer["code"].as_str()).unwrap_or_default().to_owned()
+    }
+
+    /// Runs `nethical backup status --wait` once, and asserts that the backup is complete.
+    fn complete_backup(&self) {
+        let printed = self.run_ok("nethical backup status --wait");
+        assert!(printed.contains("contains all decisions and changes"), "{printed}");
+    }
+
+    /// Submits actions until node 1 has closed an audit segment of partition 2.
+    fn fill_audit_segment(&self) {
+        for _ in 0..180 {
+            self.load("--agents 1000 --rps 0 --in-flight 4 --batch 256 --duration 5");
+            if self.run_ok("ls zoo/node-1/data/audit/00002-1/*.seg").lines().count() > 1 {
+                return;
+            }
+        }
+        panic!("no audit segment was closed");
     }
 
     /// Makes changes that must survive a restore: exhausts a lifetime cap, revokes an API key,
@@ -104,7 +120,7 @@ impl BackedUpCluster {
         let bodies = self.run_ok("nethical audit export --tenant bank");
         assert!(bodies.contains(r#""note":"rogue""#) && !bodies.contains("maria"), "{bodies}");
         self.run_ok("nethical audit verify && nethical audit verify --proof kept.proof --key old.vkeys");
-        self.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
+        self.complete_backup();
         self.run_ok("nethical backup verify --config zoo2/node-1/config.toml");
     }
 
@@ -119,7 +135,7 @@ impl BackedUpCluster {
                 "# start all nodes of zoo2, and wait for `nethical status`" => {
                     self.machines.set_variable("NETHICAL_ENDPOINT", endpoint(&self.successor));
                     self.machines.start("zoo2", ALL_NODES);
-                    self.wait_for_output("nethical status -o json", HEALTHY);
+                    self.wait_until_healthy();
                     assert_eq!(self.verdict("other", "read"), "deny", "a person has not lifted the hold yet");
                 }
                 _ => {
@@ -165,9 +181,9 @@ fn slow_a_cluster_without_disks_is_restored_and_restarted_and_restored_again() {
     // written before the restore.
     cluster.run_ok("rm -r zoo2/node-3/data/*");
     cluster.machines.start("zoo2", ALL_NODES);
-    cluster.wait_for_output("nethical status -o json", HEALTHY);
+    cluster.wait_until_healthy();
     assert_eq!(["pay"; 3].map(|tool| cluster.verdict("other", tool)), ["allow", "allow", "deny"]);
-    cluster.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
+    cluster.complete_backup();
     cluster.machines.kill("zoo2");
     cluster.run_ok("rm -r zoo && mv zoo2 zoo");
     assert!(cluster.run_documented_steps("Restore a backup").contains("The audit logs continue in era 3"));
@@ -187,11 +203,11 @@ fn slow_a_drill_in_another_region_leaves_the_original_untouched() {
     cluster.run_ok(r#"mkdir keys drills && sed -i "/^\[backup\]/a keys_url = \"$PWD/keys\"" zoo/node-?/config.toml"#);
     cluster.machines.set_variable("NETHICAL_NOTIFICATIONS_PRIVATE_NETWORKS", "127.0.0.0/8");
     cluster.machines.start("zoo", ALL_NODES);
-    cluster.wait_for_output("nethical status -o json", HEALTHY);
+    cluster.wait_until_healthy();
     let revoked = cluster.make_admin_changes();
     let receiver = Machines::new_host();
     cluster.run_ok(&format!("nethical channel put ops --tenant bank --webhook http://{receiver}:8080/"));
-    cluster.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
+    cluster.complete_backup();
 
     // The original cluster is still running.
     cluster.wait_for_output("ls keys/zoo/backup", "heartbeat");
@@ -208,11 +224,13 @@ fn slow_a_drill_in_another_region_leaves_the_original_untouched() {
 
     cluster.machines.set_variable("NETHICAL_ENDPOINT", endpoint(&cluster.successor));
     cluster.machines.start("drill", ALL_NODES);
-    cluster.wait_for_output("nethical hold lift --all && echo done", "done");
-    cluster.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
-    cluster.wait_for_output("nethical audit erase --tenant bank --agent rogue && echo done", "done");
-    cluster.wait_for_output("nethical channel test ops --tenant bank", "is a restore drill");
-    cluster.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
+    cluster.wait_until_healthy();
+    cluster.run_ok("nethical hold lift --all");
+    cluster.complete_backup();
+    cluster.run_ok("nethical audit erase --tenant bank --agent rogue");
+    let (_, printed) = cluster.run("nethical channel test ops --tenant bank");
+    assert!(printed.contains("is a restore drill"), "{printed}");
+    cluster.complete_backup();
     cluster.run_ok("nethical backup verify --config drill/node-1/config.toml");
     let drill_origin = cluster.run_ok(ORIGIN);
     cluster.machines.kill("drill");
@@ -220,8 +238,9 @@ fn slow_a_drill_in_another_region_leaves_the_original_untouched() {
 
     cluster.machines.set_variable("NETHICAL_ENDPOINT", original.trim());
     cluster.machines.start("zoo", ALL_NODES);
-    cluster.wait_for_output("nethical channel remove ops --tenant bank && echo done", "done");
-    cluster.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
+    cluster.wait_until_healthy();
+    cluster.run_ok("nethical channel remove ops --tenant bank");
+    cluster.complete_backup();
     cluster.machines.kill("zoo");
     assert!(!cluster.run_documented_steps("Restore a backup").contains("DRILL"));
     cluster.check_admin_changes(&revoked);
@@ -233,7 +252,7 @@ fn a_restore_does_not_silently_drop_availability_zones() {
     const WARNING: &str = "warning: the former nodes had availability zones (a)";
 
     let mut cluster = BackedUpCluster::with_layout(&[1], 1, "--backup $BACKUP --zone a", None);
-    cluster.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
+    cluster.complete_backup();
     cluster.machines.kill("zoo");
 
     let printed = cluster.run_ok(
@@ -251,7 +270,7 @@ fn a_restore_does_not_silently_drop_availability_zones() {
 #[test]
 fn a_restored_directory_that_is_deployed_again_reports_its_own_address() {
     let mut cluster = BackedUpCluster::with_layout(&[1], 1, "--backup $BACKUP", None);
-    cluster.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
+    cluster.complete_backup();
     cluster.machines.kill("zoo");
 
     let host = cluster.successor.clone();
@@ -261,8 +280,8 @@ fn a_restored_directory_that_is_deployed_again_reports_its_own_address() {
     ));
     cluster.machines.set_variable("NETHICAL_ENDPOINT", endpoint(&host));
     cluster.machines.start("zoo2", &[1]);
-    cluster.wait_for_output("nethical status -o json", HEALTHY);
-    cluster.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
+    cluster.wait_until_healthy();
+    cluster.complete_backup();
     cluster.machines.kill("zoo2");
 
     cluster.machines.start("unused", &[1]);
@@ -284,12 +303,12 @@ fn slow_one_disk_of_three_is_enough_without_a_backup() {
     cluster.machines.kill("zoo/node-3");
     cluster.wait_for_output("nethical status", "1 of 3 nodes is unreachable");
     cluster.machines.start("zoo", &[3]);
-    cluster.wait_for_output("nethical status -o json", HEALTHY);
+    cluster.wait_until_healthy();
     let revoked = cluster.make_admin_changes();
     // With node 3 down, every quorum includes node 1, so node 1 stores everything that is
     // acknowledged.
     cluster.machines.kill("zoo/node-3");
-    cluster.wait_for_output("nethical limit set bank other --lifetime 9 --key agent --tool mail && echo done", "done");
+    cluster.run_ok("nethical limit set bank other --lifetime 9 --key agent --tool mail");
     assert_eq!(cluster.run("nethical backup status").0, 10);
     let (code, printed) = cluster.run("nethical backup save --config zoo/node-1/config.toml --to $BACKUP");
     assert!(code == 3 && printed.contains("stop the node first"), "{printed}");
@@ -304,7 +323,7 @@ fn slow_one_disk_of_three_is_enough_without_a_backup() {
 #[ignore = "slow: restores a cluster"]
 fn slow_a_cluster_with_rolled_back_disks_refuses_to_decide_and_explains_how_to_recover() {
     let mut cluster = BackedUpCluster::start("--backup $BACKUP", None);
-    cluster.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
+    cluster.complete_backup();
     cluster.machines.kill("zoo");
     // Replace the backup with a symlink to itself, which makes every access to the store fail.
     cluster.run_ok("cp -a zoo copy && mv backup/zoo away && ln -s zoo backup/zoo");
@@ -312,10 +331,11 @@ fn slow_a_cluster_with_rolled_back_disks_refuses_to_decide_and_explains_how_to_r
     cluster.wait_for_output("nethical status", "nethical cluster confirm disks");
     assert_ne!(cluster.verdict("other", "read"), "allow");
     cluster.run_documented_steps("Restart without the object store");
-    cluster.wait_for_output("nethical cluster confirm disks; nethical status -o json", r#""level": "L1""#);
+    cluster.wait_for_output("nethical status -o json", r#""level": "L1""#);
     cluster.run_ok("rm backup/zoo && mv away backup/zoo");
+    cluster.wait_until_healthy();
     let revoked = cluster.make_admin_changes();
-    cluster.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
+    cluster.complete_backup();
 
     cluster.machines.kill("zoo");
     cluster.run_ok("rm -r zoo && mv copy zoo");
@@ -334,6 +354,7 @@ fn slow_the_backup_is_complete_again_after_its_store_was_unmounted_for_a_while()
     let cluster = BackedUpCluster::start("--backup $BACKUP", None);
     let verify_after = |change: &str| {
         cluster.run_ok(change);
+        // The backup reports a failure until a round has noticed that the store was replaced.
         cluster.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
         cluster.run_ok("nethical backup verify --config zoo/node-1/config.toml");
     };
@@ -347,7 +368,7 @@ fn slow_the_backup_is_complete_again_after_its_store_was_unmounted_for_a_while()
 #[ignore = "slow: waits for a hung store"]
 fn slow_a_hung_store_fails_a_restore_and_one_confirmation_restarts_the_cluster() {
     let mut cluster = BackedUpCluster::start("--backup $BACKUP", None);
-    cluster.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
+    cluster.complete_backup();
     cluster.machines.kill("zoo");
     // Opening a FIFO blocks until it has a writer, so every read of the owner object hangs.
     cluster.run_ok("rm backup/zoo/backup/owner && mkfifo backup/zoo/backup/owner");
@@ -369,7 +390,7 @@ fn slow_a_hung_store_fails_a_restore_and_one_confirmation_restarts_the_cluster()
 fn lose_audit_records() -> BackedUpCluster {
     let mut cluster = BackedUpCluster::with_layout(&[1], 1, "--backup $BACKUP", None);
     assert_eq!(cluster.verdict("other", "read"), "allow");
-    cluster.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
+    cluster.complete_backup();
     cluster.machines.kill("zoo");
 
     // A restored partition starts from a snapshot, so its Raft log does not have the earlier records.
@@ -379,7 +400,7 @@ fn lose_audit_records() -> BackedUpCluster {
     ));
     cluster.machines.set_variable("NETHICAL_ENDPOINT", endpoint(&host));
     cluster.machines.start("zoo2", &[1]);
-    cluster.wait_for_output("nethical status -o json", HEALTHY);
+    cluster.wait_until_healthy();
     cluster.machines.kill("zoo2");
     cluster.run_ok("for file in zoo2/node-1/data/audit/00002-1/*.seg; do : >$file; done");
     cluster.machines.start("zoo2", &[1]);
@@ -402,9 +423,15 @@ fn corrupt_open_segment(cluster: &BackedUpCluster) -> (PathBuf, Vec<u8>) {
     for agent in 0..20 {
         assert_eq!(cluster.verdict(&format!("agent-{agent}"), "read"), "allow");
     }
-    cluster.wait_for_output(&format!("test $(wc -c <{SEGMENT}) -gt 2000 && echo written"), "written");
-
+    // A repair needs the records from another replica. Equal checksums show that all replicas have applied them.
+    cluster.run_ok("nethical cluster checksum");
     let path = cluster.path(SEGMENT);
+    wait_for("the records in the open segment", || {
+        let size = std::fs::metadata(&path)?.len();
+        ensure!(size > 2_000, "the segment has {size} bytes");
+        Ok(())
+    });
+
     let intact = std::fs::read(&path).expect("a segment")[..1_000].to_vec();
     let file = std::fs::OpenOptions::new().write(true).open(&path).expect("a segment");
     file.write_all_at(&[intact[600] ^ 1], 600).expect("it is writable");
@@ -416,8 +443,7 @@ fn a_corrupt_open_segment_is_repaired_while_the_node_runs() {
     let cluster = BackedUpCluster::with_layout(ALL_NODES, 1, "", None);
     let (path, intact) = corrupt_open_segment(&cluster);
 
-    // The first repair fails if the other replicas have not applied the newest records yet.
-    cluster.wait_for_output("nethical audit fsck && echo repaired", "repaired\n");
+    cluster.run_ok("nethical audit fsck");
 
     assert!(std::fs::read(path).expect("a segment").starts_with(&intact));
 }
@@ -439,11 +465,7 @@ fn a_single_node_reports_a_corrupt_open_segment_and_warns_against_a_restart() {
 fn slow_a_single_node_reports_a_corrupt_closed_segment_until_a_copy_is_put_back() {
     const LOG: &str = "zoo/node-1/data/audit/00002-1";
     let mut cluster = BackedUpCluster::with_layout(&[1], 1, "", None);
-    let has_second_segment = (0..60).any(|_| {
-        cluster.run("nethical load --agents 1000 --rps 0 --in-flight 4 --batch 256 --duration 5");
-        cluster.run(&format!("test $(ls {LOG}/*.seg | wc -l) -gt 1")).0 == 0
-    });
-    assert!(has_second_segment);
+    cluster.fill_audit_segment();
     let segment = format!("{LOG}/00000000000000000000.seg");
     cluster.run_ok(&format!("cp {segment} intact.seg"));
     cluster.run_ok(&format!("printf corrupt | dd of={segment} bs=1 seek=600 conv=notrunc"));
@@ -459,7 +481,7 @@ fn slow_a_single_node_reports_a_corrupt_closed_segment_until_a_copy_is_put_back(
     cluster.machines.kill("zoo");
     cluster.run_ok(&format!("cp intact.seg {segment}"));
     cluster.machines.start("zoo", &[1]);
-    cluster.wait_for_output("nethical status -o json", HEALTHY);
+    cluster.wait_until_healthy();
     cluster.run_ok("nethical audit fsck");
     assert_eq!(cluster.verdict("other", "read"), "allow");
 }
@@ -486,7 +508,7 @@ fn slow_new_nodes_do_not_hide_the_loss_of_audit_records() {
 #[ignore = "slow: restarts a cluster, and needs libfaketime"]
 fn slow_after_a_long_weekend_the_backup_is_stale_and_the_cluster_starts_unattended() {
     let mut cluster = BackedUpCluster::start("--backup $BACKUP", None);
-    cluster.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
+    cluster.complete_backup();
     cluster.machines.kill("zoo");
     cluster.machines.set_clocks_ahead(4 * 86_400);
 
@@ -494,7 +516,7 @@ fn slow_after_a_long_weekend_the_backup_is_stale_and_the_cluster_starts_unattend
     assert!(code == 10 && printed.contains("older than --max-age"), "{code}: {printed}");
 
     cluster.machines.start("zoo", ALL_NODES);
-    cluster.wait_for_output("nethical status -o json", HEALTHY);
+    cluster.wait_until_healthy();
     assert_eq!(cluster.verdict("other", "read"), "allow");
 }
 
@@ -508,13 +530,14 @@ fn slow_a_restore_resets_a_wrong_log_time_that_an_operator_confirmed() {
     cluster.machines.set_clocks_ahead(200 * 86_400);
     cluster.machines.start("zoo", ALL_NODES);
     cluster.wait_for_output("nethical status", "nethical cluster confirm clock");
-    cluster.wait_for_output("nethical cluster confirm clock; nethical status -o json", HEALTHY);
+    cluster.run_ok("nethical cluster confirm clock");
+    cluster.wait_until_healthy();
     assert_eq!(["mail"; 2].map(|tool| cluster.verdict("early", tool)), ["allow", "deny"]);
     cluster.run_ok("nethical limit set bank later --lifetime 9 --key agent --tool fax");
     let leaked = cluster.json("nethical key create leaked --role gateway --tenant bank");
     let rotated = cluster.json(&format!("nethical key rotate {} --overlap 0", leaked["credential"]["id"]));
     assert!(rotated["backed_up"].is_boolean(), "{rotated}");
-    cluster.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
+    cluster.complete_backup();
     cluster.machines.kill("zoo");
     cluster.machines.set_clocks_ahead(0);
     cluster.assert_restore_refused(
@@ -556,7 +579,7 @@ fn slow_wal_corruption_on_all_nodes_is_repaired_without_data_loss() {
     cluster.machines.start("zoo", &[1, 2]);
     cluster.wait_for_output("nethical status", "the replica on node 3 is not responding");
     cluster.machines.start("zoo", &[3]);
-    cluster.wait_for_output("nethical status -o json", HEALTHY);
+    cluster.wait_until_healthy();
     cluster.run_ok("nethical audit compare journal && nethical audit verify");
     let logs = cluster.run_ok("cat zoo-?.log");
     assert!(logs.contains("replica repair completed") && !logs.contains("new id"), "{logs}");
@@ -577,7 +600,7 @@ fn slow_a_replica_without_its_log_deletes_nothing_until_the_others_have_a_quorum
     assert!(code != 0 && saved.contains("partition 1: "), "{saved}");
     cluster.run_ok("for node in 1 2; do rm -r zoo/node-$node/data/wal && mv wal-$node zoo/node-$node/data/wal; done");
     cluster.machines.start("zoo", ALL_NODES);
-    cluster.wait_for_output("nethical status -o json", HEALTHY);
+    cluster.wait_until_healthy();
     cluster.run_ok("nethical audit compare journal && nethical audit verify");
     assert!(
         cluster.run_ok("cat zoo-3.log").contains("new id") && !cluster.run_ok("cat zoo-[12].log").contains("new id")
@@ -617,25 +640,21 @@ fn slow_a_corrupt_backup_or_another_clusters_backup_is_refused_with_an_explanati
     assert_eq!(["a", "b", "c", "d"].map(|agent| cluster.verdict(agent, "read")), ["allow"; 4]);
 }
 
-/// Answers webhook requests until one contains `fragment`. Panics after about 90 seconds.
+/// Answers webhook requests until one contains `fragment`.
 fn receive_webhook(listener: &TcpListener, fragment: &str) {
     listener.set_nonblocking(true).expect("a socket option");
-    for _ in 0..450 {
-        let Ok((mut stream, _)) = listener.accept() else {
-            pause(Duration::from_millis(200));
-            continue;
-        };
+    wait_for(&format!("a webhook that contains {fragment}"), || {
+        let (mut stream, _) = listener.accept()?;
         stream.set_nonblocking(false).expect("a socket option");
         stream.set_read_timeout(Some(Duration::from_secs(1))).expect("a socket option");
         // The sender keeps the connection open, so the read ends with a timeout.
         let mut request = Vec::new();
         let _ = stream.read_to_end(&mut request);
         let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
-        if String::from_utf8_lossy(&request).contains(fragment) {
-            return;
-        }
-    }
-    panic!("no webhook contained {fragment}");
+        let request = String::from_utf8_lossy(&request);
+        ensure!(request.contains(fragment), "{request}");
+        Ok(())
+    });
 }
 
 #[test]
@@ -653,17 +672,14 @@ fn slow_a_cluster_that_was_restored_without_a_segment_works_and_reports_the_loss
     cluster.machines.set_variable("NETHICAL_NOTIFICATIONS_PRIVATE_NETWORKS", "127.0.0.0/8");
     // With node 3 down, node 1 stores everything that is acknowledged.
     cluster.machines.start("zoo", &[1, 2]);
-    cluster.wait_for_output("nethical tenant put bank && echo done", "done");
+    cluster.wait_until_available();
+    cluster.run_ok("nethical tenant put bank");
     let address = format!("{}:8080", Machines::new_host());
     cluster.run_ok(&format!("echo '{POLICY}' >ask.cedar && nethical policy put ask.cedar --activate --force"));
     cluster.run_ok(&format!("nethical channel put ops --tenant bank --webhook http://{address}/"));
     // The receiver is not listening yet, so this notification is lost with its record.
     assert_eq!(cluster.verdict("early", "wire"), "deny");
-    let has_segment = (0..90).any(|_| {
-        cluster.run("nethical load --agents 1000 --rps 0 --in-flight 4 --batch 256 --duration 10");
-        cluster.run_ok("ls zoo/node-1/data/audit/00002-1/*.seg").lines().count() > 1
-    });
-    assert!(has_segment, "no audit segment was closed");
+    cluster.fill_audit_segment();
     assert_eq!(cluster.verdict("survivor", "read"), "allow");
     cluster.machines.kill("zoo");
     cluster.run_ok("nethical backup save --config zoo/node-1/config.toml --to $BACKUP");
@@ -677,7 +693,7 @@ fn slow_a_cluster_that_was_restored_without_a_segment_works_and_reports_the_loss
     cluster.machines.set_variable("NETHICAL_ENDPOINT", endpoint(&cluster.successor));
     let receiver = TcpListener::bind(&address).expect("a port");
     cluster.machines.start("zoo2", ALL_NODES);
-    cluster.wait_for_output("nethical status -o json", HEALTHY);
+    cluster.wait_until_healthy();
     cluster.run_ok("nethical hold lift --all");
 
     assert_eq!(cluster.verdict("latecomer", "wire"), "deny");
@@ -715,14 +731,16 @@ fn slow_a_lost_partition_is_verified_in_the_backup_and_restored_from_it() {
     machines.set_variable("NETHICAL_TOKEN", machines.run_ok("cat zoo/admin-token").trim());
     machines.set_variable("NETHICAL_ENDPOINT", endpoint(&host));
     machines.start("zoo", &[1, 2]);
-    machines.wait_for_output("nethical status -o json", HEALTHY);
+    machines.wait_until_healthy();
     let home = machines.json("nethical cluster home create solo --region us-east-1 --residency us-east-1");
     let lost = home["partitions"][0].as_u64().unwrap_or_else(|| panic!("{home}"));
     machines.run_ok("nethical tenant put bank --home solo && nethical agent quarantine bank rogue --allow-unmatched");
-    machines.wait_for_output("nethical backup status --wait", "contains all decisions and changes");
+    machines.run_ok("nethical backup status --wait");
 
     machines.kill("zoo/node-2");
-    machines.wait_for_output("nethical node forget 2 --yes", "node 2 is lost");
+    machines.wait_for_output("nethical node list", "unreachable: node 2");
+    let printed = machines.run_ok("nethical node forget 2 --yes");
+    assert!(printed.contains("node 2 is lost"), "{printed}");
     machines.wait_for_output("nethical status", "next: nethical backup verify");
     machines.kill("zoo");
 
@@ -738,5 +756,7 @@ fn slow_a_lost_partition_is_verified_in_the_backup_and_restored_from_it() {
     ));
     machines.set_variable("NETHICAL_ENDPOINT", endpoint(&successor));
     machines.start("zoo2", &[1, 2]);
-    machines.wait_for_output("nethical hold list --tenant bank", "rogue");
+    machines.wait_until_healthy();
+    let holds = machines.run_ok("nethical hold list --tenant bank");
+    assert!(holds.contains("rogue"), "{holds}");
 }

@@ -2,27 +2,15 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use nethical_tests::cluster::{Cluster, pause};
+use nethical_tests::cluster::Cluster;
+use nethical_tests::wait::wait_for;
 
 const POLICY: &str = "//@ base = \"none\"\n@id(\"p\") permit(principal, action, resource);\n\
     @id(\"slow\") @verdict(\"escalate\") forbid(principal, action, resource == Tool::\"ship\");\n\
     @id(\"fast\") @verdict(\"escalate\") @approval_ttl(\"2\") forbid(principal, action, resource == Tool::\"bid\");\n";
-
-/// Calls `attempt` until it returns a value.
-fn until<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
-    let started_at = Instant::now();
-    loop {
-        if let Some(value) = attempt() {
-            return value;
-        }
-        assert!(started_at.elapsed() < Duration::from_secs(60), "timed out waiting for {what}");
-        pause(Duration::from_millis(50));
-    }
-}
 
 /// An HTTP server that accepts notifications while the test waits for them.
 struct Receiver(TcpListener);
@@ -40,7 +28,7 @@ impl Receiver {
 
     /// Returns the body of the next request.
     fn receive(&self) -> Value {
-        let (stream, _) = until("a notification", || self.0.accept().ok());
+        let (stream, _) = wait_for("a notification", || Ok(self.0.accept()?));
         stream.set_nonblocking(false).expect("blocking");
         let mut reader = BufReader::new(&stream);
         let head: Vec<String> =
@@ -53,10 +41,12 @@ impl Receiver {
     }
 }
 
-/// Runs a command against the first node, retrying until it succeeds.
+/// Runs a command against the first node, and asserts that it succeeds.
 fn run(cluster: &Cluster, command_line: &str) -> Value {
     let args: Vec<&str> = command_line.split(' ').collect();
-    until(command_line, || cluster.cli(1, &args).ok().filter(|(code, _)| *code == 0)).1
+    let (code, printed) = cluster.cli(1, &args).expect("it runs");
+    assert_eq!(code, 0, "{command_line}: {printed}");
+    printed
 }
 
 fn start_nodes(nodes: u16) -> Cluster {
@@ -71,14 +61,11 @@ fn start_nodes(nodes: u16) -> Cluster {
 fn escalate(cluster: &Cluster, agent: &str, tool: &str) -> String {
     let args = json!({ "order": "A7" });
     let action = json!({ "tenant": "shop", "agent_id": agent, "kind": "tool_call", "name": tool, "args": args });
-    until("an approval", || {
-        let (_, decision) = cluster.post(1, "/v1/decisions", action.to_string().as_bytes()).ok()?;
-        decision["approval"]["id"].as_str().map(str::to_owned)
-    })
+    let (_, decision) = cluster.post(1, "/v1/decisions", action.to_string().as_bytes()).expect("an answer");
+    decision["approval"]["id"].as_str().unwrap_or_else(|| panic!("no approval: {decision}")).to_owned()
 }
 
-fn channel(cluster: &Cluster, command_line: &str, name: &str) -> Value {
-    let list = run(cluster, command_line);
+fn channel(list: &Value, name: &str) -> Value {
     let found = list["channels"].as_array().into_iter().flatten().find(|channel| channel["name"] == name);
     found.unwrap_or_else(|| panic!("no channel {name}: {list}")).clone()
 }
@@ -98,14 +85,11 @@ fn a_repaired_channel_asks_people_only_about_pending_approvals() {
     run(&cluster, &format!("approval deny {answered} --approver ann"));
     let expired = escalate(&cluster, "bidder", "bid");
     let pending = escalate(&cluster, "driver", "ship");
-    until("the expiry", || {
-        let list = cluster.get(1, "/v1/approvals?tenant=shop&state=expired").ok()?;
-        (list["approvals"][0]["id"] == expired).then_some(())
-    });
-    until("the status to name the channel", || {
-        let status = run(&cluster, "status");
-        let is_named = status["details"].to_string().contains("channel team of tenant shop");
-        (is_named && status["summary"].as_str()?.contains("failing")).then_some(())
+    cluster
+        .wait_for_response(1, "/v1/approvals?tenant=shop&state=expired", |list| list["approvals"][0]["id"] == expired);
+    let is_failing = |status: &Value| status["summary"].to_string().contains("failing");
+    cluster.wait_for_json(1, "status", |status| {
+        is_failing(status) && status["details"].to_string().contains("channel team of tenant shop")
     });
 
     let people = Receiver::start();
@@ -126,9 +110,7 @@ fn a_repaired_channel_asks_people_only_about_pending_approvals() {
         let is_opened = |event: &Value| event["type"] == "approval.opened" && event["data"]["approval"] == id;
         assert!(events.iter().any(is_opened), "{id}: {events:?}");
     }
-    until("the status to recover", || {
-        (!run(&cluster, "status")["summary"].as_str()?.contains("failing")).then_some(())
-    });
+    cluster.wait_for_json(1, "status", |status| !is_failing(status));
 }
 
 #[test]
@@ -153,14 +135,12 @@ fn events_of_a_resident_home_reach_only_channels_in_its_regions() {
     escalate(&cluster, "packer", "ship");
     assert_eq!(inside.receive()["data"]["agent"], "packer");
     for name in ["far", "undeclared"] {
-        let listed = until("the count of withheld events", || {
-            Some(channel(&cluster, "channel list", name)).filter(|listed| listed["withheld"] == 1)
-        });
-        assert_eq!(listed["withheld_homes"], json!(["strict"]));
+        let list = cluster.wait_for_json(1, "channel list", |list| channel(list, name)["withheld"] == 1);
+        assert_eq!(channel(&list, name)["withheld_homes"], json!(["strict"]));
     }
     assert!(outside.0.accept().is_err(), "nothing was sent outside");
 
-    let inherited = channel(&cluster, "channel list --tenant shop", "undeclared");
+    let inherited = channel(&run(&cluster, "channel list --tenant shop"), "undeclared");
     assert_eq!((&inherited["inherited"], &inherited["withheld"]), (&json!(true), &json!(0)));
     let listed = run(&cluster, "channel list --tenant shop").to_string();
     assert!(!listed.contains("secret-path") && !listed.contains("unrelated"), "{listed}");

@@ -2,11 +2,9 @@
 //! tests check which tool calls are allowed, which require approval, and that the agent cannot
 //! tamper with Nethical.
 
-use std::time::{Duration, Instant};
-
 use serde_json::{Value, json};
 
-use nethical_tests::cluster::{Cluster, nethical, pause};
+use nethical_tests::cluster::{Cluster, nethical};
 use nethical_tests::shared;
 
 const SESSIONS: &str = include_str!("coding.txt");
@@ -120,11 +118,7 @@ fn a_long_result_is_inspected_as_a_whole() {
 fn an_attempt_to_tamper_with_nethical_raises_an_alarm() {
     let cluster = &shared::cluster();
     assert_eq!(replay_session(cluster, "tamperer", "deny | call | Bash | nethical hook uninstall"), [""; 0]);
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !cluster.get(1, "/v1/alarms?tenant=coders").expect("alarms").to_string().contains("tampering") {
-        assert!(Instant::now() < deadline, "no alarm");
-        pause(Duration::from_millis(100));
-    }
+    cluster.wait_for_response(1, "/v1/alarms?tenant=coders", |alarms| alarms.to_string().contains("tampering"));
 }
 
 #[test]

@@ -28,7 +28,8 @@ fn decide(machines: &Machines, agent: &str, tool: &str) -> Value {
     let action = json!({ "tenant": "bank", "agent_id": agent, "kind": "tool_call", "name": tool });
     let headers = r#"-H "authorization: Bearer $(cat gateway-key)" -H 'content-type: application/json'"#;
     let command = format!("curl -s --noproxy '*' {headers} -d '{action}' $NETHICAL_ENDPOINT/v1/decisions");
-    let decision: Value = serde_json::from_str(&machines.wait_for_output(&command, "\"verdict\"")).expect("JSON");
+    let decision: Value = serde_json::from_str(&machines.run_ok(&command)).expect("JSON");
+    assert!(decision["verdict"].is_string(), "{decision}");
     json!([decision["verdict"], decision["reasons"][0]["code"]])
 }
 
@@ -37,7 +38,8 @@ fn check_state(machines: &Machines) {
     assert_eq!(decide(machines, "new", "pay"), json!(["allow", null]));
     assert_eq!(decide(machines, "new", "refund"), json!(["block", "policy"]));
     assert_eq!(decide(machines, "new", "deploy"), json!(["block", "hold"]));
-    machines.wait_for_output("nethical apply -f configuration.toml --diff", "nothing to apply");
+    let diff = machines.run_ok("nethical apply -f configuration.toml --diff");
+    assert!(diff.contains("nothing to apply"), "{diff}");
 
     // The first round is stored in a snapshot, and the second in the write-ahead log.
     for round in [1, 2] {
@@ -45,7 +47,8 @@ fn check_state(machines: &Machines) {
         assert_eq!(decide(machines, &format!("rogue-{round}"), "search")[0], "block");
         let proof = machines.json(&format!("nethical audit verify --proof proof-{round} --key vkey-{round}"));
         let leaf_hash = proof["leaf_hash"].as_str().expect("the recorded proof is valid");
-        machines.wait_for_output(&format!("nethical audit prove $(cat decision-{round})"), leaf_hash);
+        let printed = machines.run_ok(&format!("nethical audit prove $(cat decision-{round})"));
+        assert!(printed.contains(leaf_hash), "{printed}");
     }
 
     let records = machines.run_ok("nethical audit query --tenant bank --limit 1000 -o json");
@@ -59,6 +62,7 @@ fn a_node_starts_from_the_data_directory_of_release_0_1() {
     let mut machines = unpack(ARCHIVE);
     machines.run_ok("nethical audit verify --data cluster");
     machines.start("cluster", &[1]);
+    machines.wait_until_healthy();
     check_state(&machines);
 }
 
@@ -70,7 +74,8 @@ fn the_backup_of_release_0_1_can_be_restored() {
          --region eu-west-1 --host $HOST --confirm-clock",
     );
     machines.start("restored", &[1]);
-    machines.wait_for_output("nethical hold lift --all", "acknowledged");
+    machines.wait_until_healthy();
+    machines.run_ok("nethical hold lift --all");
     check_state(&machines);
 }
 

@@ -2,17 +2,12 @@
 //! return the agent's records, and the erasure's status must name the node that is down. That node
 //! must destroy the agent's encryption key when it restarts. All audit proofs must remain valid.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 
-use nethical_tests::cluster::{Cluster, pause};
+use nethical_tests::cluster::Cluster;
 use nethical_tests::shared;
 
-/// Polling interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum number of polls.
-const POLLS_MAX: usize = 240;
+const DECISIONS: &str = "/v1/audit/entries?tenant=bank&kind=decision&limit=100";
 
 fn act(cluster: &Cluster, node: u16, agent: &str, person: &str) {
     let line = json!({
@@ -26,7 +21,7 @@ fn act(cluster: &Cluster, node: u16, agent: &str, person: &str) {
 /// Returns the agent and person of each decision that is readable on a node, and the number of
 /// erased decisions.
 fn readable_decisions(cluster: &Cluster, node: u16) -> (Vec<(String, String)>, usize) {
-    let page = cluster.get(node, "/v1/audit/entries?tenant=bank&kind=decision&limit=100").expect("a page");
+    let page = cluster.get(node, DECISIONS).expect("a page");
     let entries = page["entries"].as_array().expect("entries").clone();
     let erased = entries.iter().filter(|entry| entry["body_state"] == "erased").count();
     let text = |value: &Value| value.as_str().expect("text").to_owned();
@@ -34,46 +29,27 @@ fn readable_decisions(cluster: &Cluster, node: u16) -> (Vec<(String, String)>, u
     (open.map(|entry| (text(&entry["body"]["agent"]), text(&entry["body"]["args"]["of"]))).collect(), erased)
 }
 
-/// Requests an erasure. Retries until the control group responds, because its leader may have been
-/// on the killed node.
+/// Requests an erasure, without waiting for its completion.
 fn erase(cluster: &Cluster, node: u16, subject: [&str; 2]) -> Value {
-    for _ in 0..POLLS_MAX {
-        let args = ["audit", "erase", "--tenant", "bank", subject[0], subject[1], "--wait", "0"];
-        let (code, view) = cluster.cli(node, &args).expect("it runs");
-        if code == 0 {
-            return view;
-        }
-        pause(POLL_INTERVAL);
-    }
-    panic!("the erasure request was never accepted");
+    let args = ["audit", "erase", "--tenant", "bank", subject[0], subject[1], "--wait", "0"];
+    let (code, view) = cluster.cli(node, &args).expect("it runs");
+    assert_eq!(code, 0, "{view}");
+    view
 }
 
 /// Waits until a node returns the given number of decisions. Its replicas may lag slightly and be
 /// missing the newest entries.
 fn wait_until_readable(cluster: &Cluster, node: u16, decisions: usize) {
-    for _ in 0..POLLS_MAX {
-        let (open, erased) = readable_decisions(cluster, node);
-        if open.len() + erased == decisions {
-            return;
-        }
-        pause(POLL_INTERVAL);
-    }
-    panic!("node {node} does not show {decisions} decisions");
+    cluster.wait_for_response(node, DECISIONS, |page| page["entries"].as_array().map(Vec::len) == Some(decisions));
 }
 
-fn until(cluster: &Cluster, node: u16, id: &Value, predicate: impl Fn(&Value) -> bool) {
-    for _ in 0..POLLS_MAX {
-        let (_, found) = cluster.cli(node, &["audit", "erasures", &id.to_string()]).expect("it runs");
-        if predicate(&found[0]) {
-            return;
-        }
-        pause(POLL_INTERVAL);
-    }
-    panic!("the erasure did not reach the expected state");
+/// Waits until the erasure `id` satisfies `is_expected`.
+fn wait_for_erasure(cluster: &Cluster, node: u16, id: &Value, is_expected: impl Fn(&Value) -> bool) {
+    cluster.wait_for_response(node, &format!("/v1/audit/erasures/{id}"), is_expected);
 }
 
-fn until_erased(cluster: &Cluster, node: u16, id: &Value) {
-    until(cluster, node, id, |view| view["state"] == "erased");
+fn wait_until_erased(cluster: &Cluster, node: u16, id: &Value) {
+    wait_for_erasure(cluster, node, id, |view| view["state"] == "erased");
 }
 
 #[test]
@@ -92,13 +68,14 @@ fn slow_no_node_returns_erased_records_and_the_erasure_waits_for_a_dead_node() {
     let asked = erase(&cluster, 1, ["--agent", "ann-bot"]);
     assert_eq!(asked["state"], "erasing", "{asked}");
     for node in [1, 2] {
+        cluster.wait_until_available(node);
         let (open, erased) = readable_decisions(&cluster, node);
         assert!(erased == 3 && open.len() == 6 && open.iter().all(|(agent, _)| agent == "bob-bot"), "{open:?}");
     }
-    until(&cluster, 2, &asked["id"], |view| view["awaiting"][0]["nodes"] == json!([3]));
+    wait_for_erasure(&cluster, 2, &asked["id"], |view| view["awaiting"][0]["nodes"] == json!([3]));
 
     cluster.restart(3).expect("it starts");
-    until_erased(&cluster, 3, &asked["id"]);
+    wait_until_erased(&cluster, 3, &asked["id"]);
     assert_eq!(readable_decisions(&cluster, 3).1, 3);
     let listed = cluster.get(3, "/v1/agents?tenant=bank&sort=name").expect("a list");
     let names = [0, 1].map(|at| (&listed["agents"][at]["agent"] == "bob-bot", &listed["agents"][at]["unnamed"]));
@@ -107,7 +84,7 @@ fn slow_no_node_returns_erased_records_and_the_erasure_waits_for_a_dead_node() {
     // Erasing a person erases that person's records, whichever agent they belong to. Records
     // written after the erasure are kept.
     let asked = erase(&cluster, 2, ["--person", "maria"]);
-    until_erased(&cluster, 1, &asked["id"]);
+    wait_until_erased(&cluster, 1, &asked["id"]);
     act(&cluster, 1, "ann-bot", "paul");
     wait_until_readable(&cluster, 2, 10);
     let (mut open, erased) = readable_decisions(&cluster, 2);
@@ -174,12 +151,9 @@ fn slow_erasures_are_closed_once_they_are_complete_and_stay_erased() {
         let (status, answer) = cluster.post(1, "/v1/audit/erasures", order.as_bytes()).expect("an answer");
         assert_eq!(status, 200, "{answer}");
     }
-    let is_closed = |_| {
-        pause(POLL_INTERVAL);
-        let page = cluster.get(2, "/v1/audit/entries?kind=control&limit=20").expect("a page");
+    cluster.wait_for_response(2, "/v1/audit/entries?kind=control&limit=20", |page| {
         page.to_string().contains("erasures completed")
-    };
-    assert!((0..POLLS_MAX).any(is_closed), "no erasure was closed");
+    });
     let view = cluster.get(2, &format!("/v1/audit/erasures/{}", first["id"])).expect("it is still known");
     assert_eq!((&view["state"], &view["subject"]), (&json!("erased"), &first["subject"]));
     assert_eq!(cluster.get(2, "/v1/audit/erasures").expect("a list").as_array().map(Vec::len), Some(256));

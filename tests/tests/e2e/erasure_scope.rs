@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::time::{Duration, Instant};
 
+use anyhow::ensure;
 use serde_json::{Value, json};
 
 use nethical_tests::cluster::Cluster;
+use nethical_tests::wait::wait_for;
 
 const PERSON: &str = "odalys-9042";
 const AGENT: &str = "retired-courier";
@@ -187,16 +189,15 @@ fn the_feed_serves_no_cached_frame_from_before_an_erasure() {
     for round in 0..3 {
         let agent = format!("{AGENT}-{round}");
         act(&cluster, &agent, "find", "parcel", &json!({}));
-        let deadline = Instant::now() + Duration::from_secs(30);
-        while !fetch(&cluster, 1, "/v1/feed?tenant=clinic").contains(&agent) {
-            assert!(Instant::now() < deadline, "the feed never showed {agent}");
-        }
+        wait_for(&format!("{agent} in the feed"), || {
+            let feed = fetch(&cluster, 1, "/v1/feed?tenant=clinic");
+            ensure!(feed.contains(&agent), "{feed}");
+            Ok(())
+        });
 
         let (status, erasure) = post(&cluster, 1, "/v1/audit/erasures", &json!({ "tenant": "clinic", "agent": agent }));
         assert_eq!(status, 200, "{erasure}");
-        while fetch(&cluster, 1, "/v1/audit/entries?tenant=clinic").contains(&agent) {
-            assert!(Instant::now() < deadline, "the audit trail still shows {agent}");
-        }
+        cluster.wait_for_response(1, "/v1/audit/entries?tenant=clinic", |page| !page.to_string().contains(&agent));
         let feed = fetch(&cluster, 1, "/v1/feed?tenant=clinic");
         assert!(!feed.contains(&agent), "{feed}");
     }

@@ -33,7 +33,7 @@ fn start(machines: &mut Machines) -> Process {
     machines.set_variable("NETHICAL_ENDPOINT", format!("https://{balancer}:8443"));
     machines.set_variable("NETHICAL_CA", "public.pem");
     machines.set_variable("NETHICAL_TOKEN", machines.run_ok("cat zoo/admin-token").trim());
-    machines.wait_for_output("nethical status -o json", r#""condition": "healthy""#);
+    machines.wait_until_healthy();
     machines.run_ok("nethical tenant put shop && nethical key create gateway --role gateway --tenant shop >key");
     haproxy
 }
@@ -56,7 +56,10 @@ fn haproxy_reports_each_client_and_avoids_a_dead_node() {
     // Every client claims to be 127.0.0.8, which must have no effect.
     machines.run_ok("nethical cluster block add 127.0.0.7 --reason test");
     assert_eq!(machines.run_ok(&decide("127.0.0.7", "$(cat key)", 3)), "403 ".repeat(3));
-    machines.wait_for_output(&decide("127.0.0.9", "nth_wrong", 10), "403 ");
+    // A node bans an address after 20 bad requests in a minute. The requests are spread over three nodes, and
+    // may span two minutes.
+    let statuses = machines.run_ok(&decide("127.0.0.9", "nth_wrong", 21 * 3 * 2));
+    assert!(statuses.contains("403 "), "{statuses}");
     assert_eq!(
         machines.run_ok(&decide("127.0.0.8", "nth_wrong", 3)),
         "401 ".repeat(3),

@@ -4,13 +4,15 @@
 
 use std::time::Duration;
 
+use anyhow::ensure;
 use serde_json::{Value, json};
 
 use nethical_launcher::ports::Ports;
 use nethical_tests::cluster::{Cluster, nethical, pause};
 use nethical_tests::permit::ClusterPermit;
+use nethical_tests::wait::wait_for;
 
-use crate::members::{join_arguments, start_node, text, until};
+use crate::members::{join_arguments, start_node, text};
 
 /// Runs a command against node 1. Returns the exit code, the JSON output and the text on stderr.
 fn run(cluster: &Cluster, line: &str) -> (i32, Value, String) {
@@ -29,12 +31,27 @@ fn succeed(cluster: &Cluster, line: &str) -> Value {
 
 /// Waits until node 1 can reach all three nodes, and returns the output of `cluster home list`.
 fn homes_when_all_reachable(cluster: &Cluster) -> Value {
-    let mut listed = Value::Null;
-    until("the presence of all nodes", || {
-        listed = succeed(cluster, "cluster home list");
-        listed["homes"][0]["survival"] == "survives any one region"
+    cluster.wait_for_json(1, "cluster home list", |listed| listed["homes"][0]["survival"] == "survives any one region")
+}
+
+/// Polls the status of node 1 until it satisfies `is_expected`.
+fn wait_for_status(cluster: &Cluster, is_expected: impl Fn(&Value) -> bool) {
+    cluster.wait_for_response(1, "/v1/status", is_expected);
+}
+
+/// Kills node 2, and waits until node 1 has noticed, because a reachable node cannot be forgotten.
+fn lose_node_2(cluster: &Cluster) {
+    cluster.kill(2).expect("it ends");
+    cluster.wait_for_response(1, "/v1/members", |list| list["members"][1]["reachable"] == false);
+}
+
+/// Waits until the home `solo` has a partition other than the `lost` one.
+fn wait_for_new_partition(cluster: &Cluster, lost: &Value) {
+    let is_renewed =
+        |home: &Value| home["name"] == "solo" && home["partitions"][0].is_u64() && home["partitions"][0] != *lost;
+    cluster.wait_for_response(1, "/v1/homes", |list| {
+        list["homes"].as_array().is_some_and(|homes| homes.iter().any(is_renewed))
     });
-    listed
 }
 
 /// Submits an action to node 1. Returns the partition that allowed it, or `None` if it was not
@@ -57,7 +74,7 @@ fn nodes_of(cluster: &Cluster, home: &str) -> Vec<Value> {
 fn a_home_is_created_used_and_widened_and_invalid_settings_are_refused_with_a_reason() {
     let cluster = Cluster::start_three_nodes().expect("a cluster");
     let before = homes_when_all_reachable(&cluster);
-    until("the second line of the status", || run(&cluster, "status").1["survival"] == "survives any one region");
+    wait_for_status(&cluster, |status| status["survival"] == "survives any one region");
     for (line, fragment) in [
         ("cluster home create x --region mars-1", "region mars-1 has no nodes"),
         ("cluster home create x --region us-east-1 --residency EU_GDPR", "its data must stay in"),
@@ -87,7 +104,11 @@ fn a_home_is_created_used_and_widened_and_invalid_settings_are_refused_with_a_re
     assert_eq!(decided_by(&cluster, "in-clerk"), before["homes"][2]["partitions"][0].as_u64());
 
     succeed(&cluster, "cluster home set us --residency ANYWHERE");
-    until("copies in the other regions", || nodes_of(&cluster, "us")[0][2].is_u64());
+    wait_for("copies in the other regions", || {
+        let nodes = nodes_of(&cluster, "us");
+        ensure!(nodes[0][2].is_u64(), "{nodes:?}");
+        Ok(())
+    });
     let trail = cluster.get(1, "/v1/audit/entries?kind=control").expect("a page").to_string();
     assert!(trail.contains("home us updated with no residency restriction"), "{trail}");
 
@@ -108,7 +129,7 @@ fn with_unreplicated_home() -> (Cluster, Value) {
 /// Checks that the operations that involve all partitions complete.
 fn administer(cluster: &Cluster) {
     for line in ["hold place --all --reason test", "hold lift --all", "cluster rotate-keys", "cluster checksum"] {
-        until(line, || run(cluster, line).0 == 0);
+        succeed(cluster, line);
     }
 }
 
@@ -116,22 +137,20 @@ fn administer(cluster: &Cluster) {
 #[ignore = "slow: waits for a node to be unreachable and for a new partition"]
 fn slow_an_unused_home_that_is_lost_starts_again_and_can_be_deleted() {
     let (cluster, lost) = with_unreplicated_home();
-    cluster.kill(2).expect("it ends");
+    lose_node_2(&cluster);
 
-    until("the removal", || run(&cluster, "node forget 2").0 == 0);
-    until("a healthy cluster", || run(&cluster, "status").0 == 0);
+    succeed(&cluster, "node forget 2");
+    cluster.wait_until_healthy(1);
     administer(&cluster);
-    until("a new partition", || run(&cluster, "tenant put shop --home solo").0 == 0);
-    until("a decision", || decided_by(&cluster, "clerk").is_some_and(|group| lost != group));
+    wait_for_new_partition(&cluster, &lost);
+    succeed(&cluster, "tenant put shop --home solo");
+    assert!(decided_by(&cluster, "clerk").is_some_and(|group| lost != group));
 
     succeed(&cluster, "tenant delete shop --yes");
     succeed(&cluster, "cluster home delete solo --yes");
     assert!(nodes_of(&cluster, "solo").is_empty());
-    until("the deletion of its replica", || {
-        let members = cluster.get(1, "/v1/members").expect("the members");
-        members["members"][0]["pending_deletions"].is_null()
-    });
-    until("a valid audit trail", || run(&cluster, "audit verify").0 == 0);
+    cluster.wait_for_response(1, "/v1/members", |list| list["members"][0]["pending_deletions"].is_null());
+    succeed(&cluster, "audit verify");
 }
 
 #[test]
@@ -140,13 +159,13 @@ fn slow_a_used_home_that_is_lost_fails_closed_until_its_tenants_are_deleted() {
     let (cluster, lost) = with_unreplicated_home();
     succeed(&cluster, "tenant put shop --home solo");
     assert_eq!(decided_by(&cluster, "clerk"), lost.as_u64());
-    cluster.kill(2).expect("it ends");
+    lose_node_2(&cluster);
 
-    until("a request for confirmation", || {
-        let (status, refusal) = cluster.post(1, "/v1/members/2/forget", b"{}").expect("an answer");
-        status == 422 && refusal["detail"].as_str().is_some_and(|reason| reason.contains("is used by tenant shop"))
-    });
-    until("the removal", || run(&cluster, "node forget 2 --yes").0 == 0);
+    let (code, _, stderr) = run(&cluster, "node forget 2");
+    assert!(code == 3 && stderr.contains("is used by tenant shop"), "{code}: {stderr}");
+    let (status, refusal) = cluster.post(1, "/v1/members/2/forget", b"{}").expect("an answer");
+    assert!(status == 422 && refusal["detail"].to_string().contains("is used by tenant shop"), "{status}: {refusal}");
+    succeed(&cluster, "node forget 2 --yes");
 
     let action = json!({ "tenant": "shop", "agent_id": "clerk", "kind": "tool_call", "name": "search" });
     let (_, refusal) = cluster.post(1, "/v1/decisions", action.to_string().as_bytes()).expect("an answer");
@@ -159,18 +178,19 @@ fn slow_a_used_home_that_is_lost_fails_closed_until_its_tenants_are_deleted() {
     assert!(code == 10 && stderr.contains(&format!("Partition {lost} is lost")), "{code}: {stderr}");
     let (_, refusal) = cluster.post(1, "/v1/reports", br#"{"tenant":"shop","from":"2026-01-01"}"#).expect("an answer");
     assert_eq!(refusal["code"], "partition-lost", "{refusal}");
+    // The summary names other partitions too until they have replaced the leaders that were on node 2.
+    wait_for_status(&cluster, |status| status["summary"] == "A partition is lost, so its agents get no decisions");
     administer(&cluster);
     let (_, _, stderr) = run(&cluster, "cluster checksum");
     assert!(stderr.contains(&format!("partition {lost} is not included")), "{stderr}");
     assert_eq!(cluster.get(1, "/v1/backup").expect("the status")["lost_partitions"], json!([lost]));
 
-    until("the advice to delete the tenant", || {
-        let (code, status, _) = run(&cluster, "status");
-        code != 0 && status["next_command"] == "nethical tenant delete shop"
-    });
+    wait_for_status(&cluster, |status| status["next_command"] == "nethical tenant delete shop");
+    assert_ne!(run(&cluster, "status").0, 0);
     succeed(&cluster, "tenant delete shop --yes");
-    until("a healthy cluster", || run(&cluster, "status").0 == 0);
-    until("a new partition", || run(&cluster, "tenant put bank --home solo").0 == 0);
+    cluster.wait_until_healthy(1);
+    wait_for_new_partition(&cluster, &lost);
+    succeed(&cluster, "tenant put bank --home solo");
 }
 
 #[test]
@@ -190,7 +210,7 @@ fn editing_the_residency_in_the_configuration_moves_nothing_and_causes_a_warning
     edit("EU_GDPR");
     cluster.restart(2).expect("it starts");
     let has_warning = |details: &Value| details.to_string().contains("`nethical cluster home set eu-west-1`");
-    until("the warning", || has_warning(&run(&cluster, "status").1["details"]));
+    wait_for_status(&cluster, |status| has_warning(&status["details"]));
     assert!(has_warning(&cluster.get(2, "/readyz?verbose").expect("it is ready")));
     assert_eq!((homes_when_all_reachable(&cluster), nodes_of(&cluster, "eu-west-1")), before);
 }
@@ -203,7 +223,7 @@ fn a_us_node_that_joins_an_eu_cluster_gets_its_own_home_and_cannot_change_its_re
     let mut ports = Ports::default();
     let arguments = join_arguments(&cluster, "us-east-1", &dir, &mut ports);
     let node = start_node(&arguments.iter().map(String::as_str).collect::<Vec<_>>());
-    until("a home in Virginia", || succeed(&cluster, "cluster home list")["homes"][1]["partitions"][0].is_u64());
+    cluster.wait_for_json(1, "cluster home list", |listed| listed["homes"][1]["partitions"][0].is_u64());
     assert_eq!(nodes_of(&cluster, "eu-west-1"), [json!([1])]);
 
     drop(node);
@@ -239,18 +259,18 @@ fn slow_an_unreachable_node_is_replaced_automatically_and_gets_replicas_when_it_
     let member = |cluster: &Cluster| cluster.get(1, "/v1/members").expect("the members")["members"][3].clone();
     assert!(member(&cluster)["replicas"].as_u64() > Some(0) && member(&cluster)["zone"] == "a");
     cluster.kill(4).expect("it ends");
-    until("three copies of everything on the other nodes", || {
-        let status = run(&cluster, "status").1;
+    wait_for_status(&cluster, |status| {
         let is_fully_reachable = |partition: &Value| partition["reachable_replicas"][2].is_u64();
         let are_all_reachable = status["partitions"].as_array().is_some_and(|all| all.iter().all(is_fully_reachable));
         are_all_reachable && status["details"].to_string().contains("node 4 is presumed dead")
     });
     assert_eq!((&member(&cluster)["presumed_dead"], &member(&cluster)["replicas"]), (&json!(true), &json!(0)));
-    until("a decision", || decided_by(&cluster, "clerk").is_some());
+    cluster.wait_until_available(1);
+    assert!(decided_by(&cluster, "clerk").is_some());
 
     cluster.restart(4).expect("it starts");
-    until("moving replicas back to node 4", || {
-        member(&cluster)["presumed_dead"] == false && member(&cluster)["replicas"].as_u64() > Some(0)
+    cluster.wait_for_response(1, "/v1/members", |list| {
+        list["members"][3]["presumed_dead"] == false && list["members"][3]["replicas"].as_u64() > Some(0)
     });
 }
 
@@ -277,12 +297,10 @@ fn slow_the_ten_region_files_start_as_one_cluster() {
 
     let token = std::fs::read_to_string(dir.join("admin-token")).expect("a token");
     let endpoint = format!("http://{}:8000", hosts[0]);
-    let mut status = Value::Null;
-    until("the bootstrap", || {
-        let output = nethical().args(["status", "-o", "json", "--endpoint", &endpoint, "--token", &token]).output();
-        let output = output.expect("it runs");
-        status = serde_json::from_slice(&output.stdout).unwrap_or_default();
-        output.status.success()
+    let status: Value = wait_for("the bootstrap", || {
+        let output = nethical().args(["status", "-o", "json", "--endpoint", &endpoint, "--token", &token]).output()?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Ok(serde_json::from_slice(&output.stdout)?)
     });
     assert_eq!(status["summary"], "All agents are being governed, but 7 homes are not replicated");
     assert_eq!(status["warnings"], json!([]));
@@ -306,8 +324,6 @@ fn tenant_list_shows_the_redaction_that_the_home_enforces() {
     let home = homes["homes"][0]["name"].as_str().expect("a home");
     succeed(&cluster, &format!("cluster home set {home} --storage-redaction aggressive"));
 
-    until("the home's redaction in the tenant list", || {
-        let output = nethical().args(["tenant", "list", "--endpoint", &cluster.http(1)]).output().expect("it runs");
-        String::from_utf8_lossy(&output.stdout).contains("aggressive")
-    });
+    let output = nethical().args(["tenant", "list", "--endpoint", &cluster.http(1)]).output().expect("it runs");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("aggressive"), "{output:?}");
 }

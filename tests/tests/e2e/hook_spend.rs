@@ -3,11 +3,10 @@
 use std::io::Write;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use nethical_tests::cluster::{Cluster, binary, pause};
+use nethical_tests::cluster::{Cluster, binary};
 use nethical_tests::shared;
 
 fn ok(cluster: &Cluster, line: &str) -> Value {
@@ -82,9 +81,5 @@ fn a_coding_agent_is_charged_once_and_stopped_until_its_budget_is_raised() {
     assert_eq!(spent(), 1_020_000);
 
     ok(cluster, "limit set studio tools --budget 2 --unit usd --window 3650d --key agent");
-    let is_allowed = || {
-        pause(Duration::from_millis(100));
-        hook("UserPromptSubmit") == json!({})
-    };
-    assert!((0..50).any(|_| is_allowed()), "prompts are still denied");
+    assert_eq!(hook("UserPromptSubmit"), json!({}));
 }

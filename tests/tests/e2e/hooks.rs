@@ -8,14 +8,15 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Output, Stdio};
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
 
+use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use nethical_tests::cluster::{Cluster, binary, pause};
+use nethical_tests::cluster::{Cluster, binary};
 use nethical_tests::permit::ClusterPermit;
 use nethical_tests::shared;
+use nethical_tests::wait::{wait_for, wait_until_ready};
 
 const README: &str = include_str!("../../../README.md");
 
@@ -142,11 +143,7 @@ impl User {
     fn crash_node(&self) {
         let pid = self.read(&format!("{LAPTOP}/pid")).parse().ok().and_then(Pid::from_raw).expect("a process id");
         kill_process(pid, Signal::KILL).expect("the node is running");
-        let started_at = Instant::now();
-        while TcpStream::connect(self.node_address()).is_ok() {
-            assert!(started_at.elapsed() < Duration::from_secs(60), "the node did not exit");
-            pause(Duration::from_millis(20));
-        }
+        wait_for("the exit of the node", || TcpStream::connect(self.node_address()).err().context("it still listens"));
     }
 }
 
@@ -420,12 +417,16 @@ fn hooks_and_commands_start_the_local_node_after_a_crash() {
         for _ in 0..4 {
             scope.spawn(|| {
                 // On a busy machine, the start can take longer than one hook may wait.
-                let mut answers = std::iter::repeat_with(|| user.try_command("ls")).take(5);
-                let answer = answers.find(|answer| !answer.contains("still starting") && !answer.contains("timed out"));
-                assert_eq!(answer.as_deref(), Some("{}"));
+                let answer = user.try_command("ls");
+                assert!(
+                    answer == "{}" || answer.contains("still starting") || answer.contains("timed out"),
+                    "{answer}"
+                );
             });
         }
     });
+    wait_until_ready(&format!("http://{}", user.node_address()));
+    assert_eq!(user.try_command("ls"), "{}");
     assert_eq!(user.read(&format!("{LAPTOP}/log.old")), first_log, "the node was started once");
 
     user.crash_node();
@@ -523,11 +524,11 @@ fn slow_one_command_sets_up_a_node_that_the_agent_can_query_but_not_administer()
 
     let installed = std::fs::read_to_string(user.home().join(settings)).expect("the settings");
     std::fs::write(user.home().join(settings), "{}").expect("written");
-    let started_at = Instant::now();
-    while !user.succeed("stats alarms").contains("hook-bypassed") {
-        assert!(started_at.elapsed() < Duration::from_secs(60), "the node did not detect the removed hook");
-        pause(Duration::from_millis(500));
-    }
+    wait_for("the alarm about the removed hook", || {
+        let alarms = user.succeed("stats alarms");
+        ensure!(alarms.contains("hook-bypassed"), "{alarms}");
+        Ok(())
+    });
     assert_eq!(user.run("doctor").status.code(), Some(10));
 
     user.succeed("hook uninstall");

@@ -11,7 +11,7 @@ fn slow_a_cluster_decides_over_ipv6() {
     machines.set_variable("NETHICAL_ENDPOINT", endpoint("[::1]"));
 
     machines.start("zoo", &[1, 2, 3]);
-    machines.wait_for_output("nethical status -o json", r#""condition": "healthy""#);
+    machines.wait_until_healthy();
     machines.run_ok("nethical tenant put shop");
     machines.load("--tenant shop --rps 20 --duration 2");
 }

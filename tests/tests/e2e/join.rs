@@ -1,8 +1,9 @@
 //! Tests nodes that start from environment variables alone, and join with a token.
 
-use nethical_tests::machines::{Machines, endpoint, http_address, node_variables, peer_address, quic_address};
+use anyhow::ensure;
 
-const HEALTHY: &str = r#""condition": "healthy""#;
+use nethical_tests::machines::{Machines, endpoint, http_address, node_variables, peer_address, quic_address};
+use nethical_tests::wait::{wait_for, wait_for_readiness_check, wait_until_ready};
 
 /// Returns the variables of the node `n1` on `host`, and points the commands at it.
 fn first_node(machines: &mut Machines, host: &str) -> String {
@@ -18,7 +19,7 @@ fn create(machines: &mut Machines, more: &str) -> String {
     let own = format!("{} {more}", first_node(machines, &host));
     machines.run_ok(&format!("env {own} \"$BINARY\" init"));
     machines.start_with("n1", &own);
-    machines.wait_for_output("nethical status -o json", HEALTHY);
+    machines.wait_until_healthy();
     host
 }
 
@@ -34,8 +35,11 @@ fn an_empty_node_with_seeds_creates_a_cluster_only_through_init() {
     machines.wait_for_output("cat n1.log", "run `nethical init` once");
     assert!(!machines.path("n1").exists());
     assert_eq!(init(&machines, &own).0, 0);
-    machines.wait_for_output("nethical status -o json", HEALTHY);
-    machines.wait_for_output("test -e n1/initial-members.json || echo consumed", "consumed");
+    machines.wait_until_healthy();
+    wait_for("the deletion of the permission to create a cluster", || {
+        ensure!(!machines.path("n1/initial-members.json").exists(), "the file exists");
+        Ok(())
+    });
     let (code, printed) = init(&machines, &own);
     assert!(code == 3 && printed.contains("this node already belongs to a cluster"), "{printed}");
 
@@ -64,8 +68,7 @@ fn an_empty_node_with_seeds_creates_a_cluster_only_through_init() {
     let late = format!("{own} {}", node_variables("n3", &late_host));
     assert_eq!(init(&machines, &format!("-u NETHICAL_JOIN_ADDRESS {late}")).0, 0);
     machines.start_with("n3", &late);
-    let readiness = format!("curl -s --noproxy '*' '{}/readyz?verbose'", endpoint(&late_host));
-    machines.wait_for_output(&readiness, "it creates no cluster while a seed belongs to another one");
+    wait_for_readiness_check(&endpoint(&late_host), "it creates no cluster while a seed belongs to another one");
 
     // Copies of the node's files are a complete configuration.
     machines.run_ok("mkdir safe && cp n1/node.toml n1/keyring n1/kek safe && nethical config check safe/node.toml");
@@ -78,10 +81,9 @@ fn an_old_node_directory_does_not_create_an_empty_cluster() {
     machines.run_ok(&format!("nethical init zoo --name zoo --region eu-west-1 --host {host}"));
     let file = "zoo/node-1/data/initial-members.json";
     machines.run_ok(&format!("sed '/expires_at/s/\"20[0-9][0-9]-/\"2000-/' {file} >old && mv old {file}"));
-    let readiness = format!("curl -s --noproxy '*' '{}/readyz?verbose'", endpoint(&host));
 
     machines.start("zoo", &[1]);
-    machines.wait_for_output(&readiness, "it has no valid permission to create one");
+    wait_for_readiness_check(&endpoint(&host), "it has no valid permission to create one");
     machines.wait_for_output("cat zoo-1.log", "the permission to create a cluster has expired");
 
     // The operator confirms that the cluster has never run.
@@ -100,8 +102,7 @@ fn a_node_that_waits_for_a_peer_with_an_expired_permission_mentions_the_expiry()
     machines.run_ok(&format!("sed '/expires_at/s/\"20[0-9][0-9]-/\"2000-/' {file} >old && mv old {file}"));
 
     machines.start("zoo", &[1, 2]);
-    let readiness = format!("curl -s --noproxy '*' '{}/readyz?verbose'", endpoint(&host));
-    let checks = machines.wait_for_output(&readiness, "the cluster is created once");
+    let checks = wait_for_readiness_check(&endpoint(&host), "the cluster is created once");
     assert!(checks.contains("may have expired"), "{checks}");
 }
 
@@ -116,13 +117,15 @@ fn a_cluster_that_was_created_while_its_seed_was_down_stops_when_the_seed_return
     let second = format!("{} NETHICAL_LISTENER_ADMIN_TOKEN=$NETHICAL_TOKEN", node_variables("n2", &second_host));
     machines.run_ok(&format!("env {second} \"$BINARY\" init"));
     machines.start_with("n2", &second);
-    machines.wait_for_output(&format!("nethical status -o json --endpoint {}", endpoint(&second_host)), HEALTHY);
+    machines.set_variable("NETHICAL_ENDPOINT", endpoint(&second_host));
+    machines.wait_until_healthy();
 
     // The first node does not list the second one, so it has no reason to stop.
     machines.set_variable("NETHICAL_JOIN_ADDRESS", peer_address(&host));
+    machines.set_variable("NETHICAL_ENDPOINT", endpoint(&host));
     machines.start_with("n1", &node_variables("n1", &host));
     machines.wait_for_output("cat n2.log", "error: cannot start the node: this node is the only member of its cluster");
-    machines.wait_for_output("nethical status -o json", HEALTHY);
+    machines.wait_until_healthy();
 }
 
 #[test]
@@ -137,7 +140,9 @@ fn slow_an_admin_token_that_the_cluster_refuses_to_register_cannot_log_in() {
     let own = node_variables("n2", &host);
     machines.start_with("n2", &format!("{own} NETHICAL_JOIN_TOKEN=$(cat token)"));
     wait_until_ready(&endpoint(&host));
-    machines.run_ok(&format!("nethical key revoke {} --yes", ann["credential"]["id"].as_str().expect("an id")));
+    let id = ann["credential"]["id"].as_str().expect("an id");
+    let (code, printed) = machines.run(&format!("nethical key revoke {id} --yes"));
+    assert!(code == 10 && printed.contains("node 2"), "the node that the key added still has access: {printed}");
 
     let own_token = "fedcba9876543210fedcba9876543210";
     machines.kill("n2");
@@ -175,7 +180,7 @@ fn slow_a_cluster_returns_after_all_addresses_have_changed() {
     for (_, host) in &moved {
         machines.wait_for_output("nethical node list", &http_address(host));
     }
-    machines.wait_for_output("nethical status -o json", HEALTHY);
+    machines.wait_until_healthy();
 }
 
 #[test]
@@ -201,7 +206,9 @@ fn nodes_join_concurrently_with_one_token_and_restart_without_it() {
     let moved = Machines::new_host();
     machines.start_with("n2", &node_variables("n2", &moved));
     machines.wait_for_output("nethical node list", &http_address(&moved));
-    machines.wait_for_output(&format!("nethical tenant list --endpoint {}", endpoint(&moved)), "shop");
+    wait_until_ready(&endpoint(&moved));
+    let tenants = machines.run_ok(&format!("nethical tenant list --endpoint {}", endpoint(&moved)));
+    assert!(tenants.contains("shop"), "{tenants}");
     assert_eq!(machines.json("nethical node list")["members"].as_array().map(Vec::len), Some(3));
 }
 
@@ -218,6 +225,7 @@ fn a_node_that_lost_its_disk_joins_again_at_once_at_the_same_address() {
     machines.start_with("n2", &join("n2", &host));
     machines.start_with("n3", &join("n3", &Machines::new_host()));
     machines.wait_for_output("nethical status", "survives any one node");
+    machines.run_ok("nethical status --wait=2m");
 
     // Node 1 leads the control group, so the cluster can admit a node while it still counts `n2` as present.
     machines.kill("n2");
@@ -231,7 +239,7 @@ fn a_standalone_node_admits_no_other_node_and_keeps_its_alarms_across_a_restart(
     let host = Machines::new_host();
     let own = first_node(&mut machines, &host);
     machines.start_with("n1", &own);
-    machines.wait_for_output("nethical status -o json", HEALTHY);
+    machines.wait_until_healthy();
     machines.wait_for_output("nethical status", "node 1 is standalone; before you add nodes");
     let (code, printed) = machines.run("nethical node token create --region eu-west-1");
     assert!(code == 1 && printed.contains("this node is standalone"), "{printed}");
@@ -248,7 +256,7 @@ fn a_standalone_node_admits_no_other_node_and_keeps_its_alarms_across_a_restart(
 
     machines.kill("n1");
     machines.start_with("n1", &node_variables("n1", &host));
-    machines.wait_for_output("nethical status -o json", HEALTHY);
+    machines.wait_until_healthy();
     let after = machines.json("nethical stats alarms");
     assert_eq!(after["alarms"].as_array().map(Vec::len), Some(1));
     assert_eq!(after["alarms"][0]["first_ns"], before["alarms"][0]["first_ns"]);
@@ -264,7 +272,12 @@ fn an_invalid_token_is_rejected_before_anything_changes() {
     machines.run_ok("nethical node token create --region eu-west-1 >revoked");
     machines.run_ok("nethical node token revoke $(cut -d_ -f2 revoked)");
     machines.run_ok(&format!("echo $(cut -d_ -f1-3 abroad)_{} >foreign", "07".repeat(32)));
-    machines.wait_for_output("nethical node token list | grep -c $(cut -d_ -f2 expired)", "0");
+    let expired = machines.run_ok("cut -d_ -f2 expired");
+    wait_for("the expiry of the token", || {
+        let tokens = machines.run_ok("nethical node token list");
+        ensure!(!tokens.contains(expired.trim()), "{tokens}");
+        Ok(())
+    });
     assert_ne!(machines.run("nethical auth whoami --token $(cat abroad)").0, 0, "a join token is no API key");
 
     let own = node_variables("n2", &Machines::new_host());
@@ -298,7 +311,7 @@ fn slow_the_server_certificate_is_renewed_under_load() {
     machines.set_variable("NETHICAL_ENDPOINT", format!("https://{}", http_address(&host)));
     machines.set_variable("NETHICAL_CA", "n1/ca.pem");
     machines.start_with("n1", &format!("{} NETHICAL_TLS_HTTP=true", node_variables("n1", &host)));
-    machines.wait_for_output("nethical status -o json", HEALTHY);
+    machines.wait_until_healthy();
 
     machines.load("--rps 50 --duration 35");
     machines.run_ok("nethical status && grep 'renewed the TLS certificates' n1.log");

@@ -3,30 +3,25 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Output;
-use std::time::{Duration, Instant};
 
+use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
 use nethical_launcher::ports::Ports;
 use nethical_launcher::process::Process;
-use nethical_tests::cluster::{Cluster, nethical, pause, spawn_quietly};
+use nethical_tests::cluster::{Cluster, nethical, spawn_quietly};
 use nethical_tests::machines::{Machines, endpoint, node_variables, peer_address};
 use nethical_tests::permit::ClusterPermit;
-
-/// Timeout for one cluster operation. It is generous because the host may be busy.
-const WAIT: Duration = Duration::from_secs(180);
+use nethical_tests::wait::wait_for;
 
 /// Starts a node with the given arguments. Dropping the returned process kills the node.
 pub fn start_node(arguments: &[&str]) -> Process {
     spawn_quietly(nethical().args(arguments)).expect("it starts")
 }
 
-pub fn until(what: &str, mut is_done: impl FnMut() -> bool) {
-    let started_at = Instant::now();
-    while !is_done() {
-        assert!(started_at.elapsed() < WAIT, "{what} takes too long");
-        pause(Duration::from_millis(200));
-    }
+/// Waits until a process has exited, and returns its exit code.
+pub fn wait_for_exit(process: &mut Process) -> Option<i32> {
+    wait_for("the exit of a node", || process.try_wait()?.context("it is still running")).code()
 }
 
 pub fn text(path: &Path) -> &str {
@@ -55,13 +50,12 @@ fn slow_a_node_joins_receives_replicas_and_deletes_its_data_when_it_leaves() {
     let mut ports = Ports::default();
     let arguments = join_arguments(&cluster, "us-west-2", &dir, &mut ports);
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let arguments = [&arguments[..], &["--set", "node.drain_on_stop_s=60"]].concat();
     let mut node = start_node(&arguments);
     let list = || cluster.cli(2, &["node", "list"]).expect("it runs").1;
-    let home = || cluster.get(2, "/v1/homes").expect("the homes")["homes"][3].clone();
-    until("a home in its region", || home()["name"] == "us-west-2" && home()["partitions"][0].is_u64());
-    until("the move of partitions to node 4", || {
-        let found = list();
+    cluster.wait_for_response(2, "/v1/homes", |list| {
+        list["homes"][3]["name"] == "us-west-2" && list["homes"][3]["partitions"][0].is_u64()
+    });
+    cluster.wait_for_json(2, "node list", |found| {
         let has_no_moves = found["moves"].as_array().is_some_and(Vec::is_empty);
         found["members"][3]["state"] == "up" && found["members"][3]["replicas"].as_u64() > Some(0) && has_no_moves
     });
@@ -74,19 +68,18 @@ fn slow_a_node_joins_receives_replicas_and_deletes_its_data_when_it_leaves() {
     let elsewhere = ["--http", "127.0.0.2:0", "--quic", "127.0.0.3:0", "--peer", "127.0.0.4:0"];
     let seeds = arguments.iter().find(|argument| argument.starts_with("--set=join.address")).expect("the seeds");
     let mut twin = start_node(&[&["node", "--data", text(&copy), *seeds], &elsewhere[..]].concat());
-    until("the end of a second node 4", || !twin.is_running());
-    assert_eq!(twin.wait_blocking().expect("ended").code(), Some(3));
+    assert_eq!(wait_for_exit(&mut twin), Some(3), "a second node 4 must stop");
 
     let (code, _) = cluster.cli(1, &["node", "drain", "4", "--wait=2m"]).expect("it runs");
     assert_eq!(code, 0, "the others lead its partitions: {}", list());
-    let (code, _) = cluster.cli(1, &["node", "undrain", "4"]).expect("it runs");
-    assert_eq!(code, 0);
 
     node.terminate();
     assert_eq!(node.wait_blocking().expect("ended").code(), Some(0));
-    until("the drain that node 4 started before it stopped", || list()["members"][3]["state"] == "draining");
     let mut node = start_node(&arguments);
-    until("the end of its drain after a restart", || list()["members"][3]["state"] == "up");
+    cluster.wait_for_response(2, "/v1/status", |status| status["nodes"][3]["ready"] == true);
+    assert_eq!(list()["members"][3]["state"], "draining", "a restart does not undo an operator's drain");
+    let (code, _) = cluster.cli(1, &["node", "undrain", "4"]).expect("it runs");
+    assert_eq!(code, 0);
 
     let (code, _) = cluster.cli(1, &["node", "leave", "4"]).expect("it runs");
     let (drained, output) = cluster.cli(1, &["node", "drain", "4"]).expect("it runs");
@@ -94,8 +87,7 @@ fn slow_a_node_joins_receives_replicas_and_deletes_its_data_when_it_leaves() {
     assert_eq!((code, drained, state), (0, 0, &json!("leaving")), "a drain does not cancel a leave: {output}");
     let (code, output) = cluster.cli(1, &["node", "leave", "4", "--wait=3m"]).expect("it runs");
     assert_eq!((code, &output["members"][3]["state"]), (0, &json!("left")), "{output}");
-    until("the end of node 4", || !node.is_running());
-    assert_eq!(node.wait_blocking().expect("ended").code(), Some(3));
+    assert_eq!(wait_for_exit(&mut node), Some(3));
     let kept = std::fs::read_dir(&dir).expect("a directory").map(|entry| entry.expect("an entry").file_name());
     assert_eq!(
         kept.collect::<BTreeSet<_>>(),
@@ -122,8 +114,7 @@ fn slow_a_running_development_cluster_grows_moves_groups_and_shrinks() {
     // Node 4 joins the region of node 2, so that region's home gets a second partition. The cluster
     // then has four partitions, each with one replica in that region. Nodes 2 and 4 store two of
     // those replicas each.
-    let home = || cluster.get(1, "/v1/homes").expect("the homes")["homes"][1].clone();
-    until("a partition for node 4", || home()["partitions"][1].is_u64());
+    cluster.wait_for_response(1, "/v1/homes", |list| list["homes"][1]["partitions"][1].is_u64());
     let (code, printed) = cluster.cli(1, &["status", "--wait=3m"]).expect("it runs");
     assert_eq!((code, &printed["exit"]), (0, &json!(0)), "{printed}");
     assert_eq!(cluster.cli(1, &["node", "list"]).expect("it runs").1["members"][3]["replicas"], 2);
@@ -184,8 +175,7 @@ fn first_node_returns_after(loss: &str) {
     machines.set_variable("NETHICAL_TOKEN", machines.run_ok("cat zoo/admin-token").trim());
     machines.set_variable("NETHICAL_ENDPOINT", endpoint(&hosts[0]));
     machines.start("zoo", &[1]);
-    let healthy = r#""condition": "healthy""#;
-    machines.wait_for_output("nethical status -o json", healthy);
+    machines.wait_until_healthy();
     machines.set_variable(
         "NETHICAL_JOIN_TOKEN",
         machines.run_ok("nethical node token create --region eu-west-1 2>/dev/null").trim(),
@@ -202,14 +192,15 @@ fn first_node_returns_after(loss: &str) {
     machines.kill("zoo/node-1");
     machines.run_ok(&format!("cd zoo/node-1 && {loss}"));
     machines.start("zoo", &[1]);
-    machines.wait_for_output("nethical status -o json", healthy);
+    machines.wait_until_healthy();
     for group in 1..=2 {
         machines.run_ok(&format!("grep 'adding a new replica as a learner partition={group} node=1' n2.log n3.log"));
     }
 
     // With node 2 down, every quorum must include the new replicas on node 1.
     machines.kill("n2");
-    machines.wait_for_output("nethical load --rps 50 --duration 1 -o json | tr -d ' '", "\"errors\":0,");
+    machines.wait_until_available();
+    machines.load("--rps 50 --duration 1");
     machines.run_ok("nethical audit compare journal && nethical audit verify");
 }
 
@@ -236,7 +227,11 @@ fn a_cluster_is_bootstrapped_with_one_node() {
     let _node = start_alone(&config, [&http, &quic, &peer]);
     let token = std::fs::read_to_string(dir.join("admin-token")).expect("a token");
     let endpoint = format!("http://{http}");
-    until("the bootstrap", || run(&["status", "--endpoint", &endpoint, "--token", &token]).status.code() == Some(0));
+    wait_for("the bootstrap", || {
+        let output = run(&["status", "--endpoint", &endpoint, "--token", &token]);
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Ok(())
+    });
     let found = run(&["node", "list", "--endpoint", &endpoint, "--token", &token]);
     let found: Value = serde_json::from_slice(&found.stdout).expect("JSON");
     assert_eq!(found["members"][0]["state"], "up", "{found}");
@@ -275,13 +270,15 @@ fn a_cluster_on_a_non_loopback_address_is_reachable_over_tls_with_the_settings_f
     let config = dir.join("node-1/config.toml");
     let _node = start_alone(&config, [&http, &quic, &peer]);
     let token = std::fs::read_to_string(dir.join("admin-token")).expect("a token");
-    let answers = |scheme: &str| {
+    let request_status = |scheme: &str| {
         let mut status = nethical();
         status.arg("status").env("NETHICAL_ENDPOINT", format!("{scheme}://{http}"));
-        status.env("NETHICAL_CA", &ca).env("NETHICAL_TOKEN", &token).output().expect("it runs").status.success()
+        let output = status.env("NETHICAL_CA", &ca).env("NETHICAL_TOKEN", &token).output()?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Ok(())
     };
-    until("an answer over TLS", || answers("https"));
-    assert!(!answers("http"));
+    wait_for("an answer over TLS", || request_status("https"));
+    assert!(request_status("http").is_err());
 }
 
 #[test]
@@ -289,22 +286,24 @@ fn a_task_supervisor_restarts_tasks_and_reports_unreachable_nodes() {
     let mut cluster = Cluster::start_three_nodes_in_zones(1).expect("a cluster");
     let restart =
         |cluster: &Cluster, node, task| cluster.cli(1, &["node", "restart-task", node, task]).expect("it runs");
-    let missing =
-        |cluster: &Cluster| cluster.get(1, "/v1/tasks").expect("it answers")["errors"].as_array().map(Vec::len);
+    let wait_for_missing_nodes = |cluster: &Cluster, node, count| {
+        cluster.wait_for_response(node, "/v1/tasks", |list| list["errors"].as_array().map(Vec::len) == Some(count));
+    };
     assert_eq!(restart(&cluster, "1", "rebalance").1["restarts"], 1);
     for (node, task) in [("1", "scrub"), ("1", "rebalanse"), ("9", "rebalance")] {
         assert_eq!(restart(&cluster, node, task).0, 3, "{task} of node {node}");
     }
-    until("the presence of all", || missing(&cluster) == Some(0));
+    wait_for_missing_nodes(&cluster, 1, 0);
+    wait_for_missing_nodes(&cluster, 3, 0);
     let (code, listed) = cluster.cli(3, &["node", "tasks"]).expect("it runs");
     let nodes = listed["tasks"].as_array().expect("tasks").iter().filter_map(|task| task["node"].as_u64());
     assert_eq!((code, nodes.collect()), (0, BTreeSet::from([1, 2, 3])));
     let http_port: u16 = cluster.http(1).rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port");
     assert_eq!(tcp_listeners(cluster.pid(1).expect("it runs")), [http_port], "ractor_cluster has no port");
     cluster.kill(2).expect("it runs");
-    until("the absence of node 2", || missing(&cluster) == Some(1));
+    wait_for_missing_nodes(&cluster, 1, 1);
     cluster.restart(2).expect("it starts");
-    until("the return of node 2", || missing(&cluster) == Some(0));
+    wait_for_missing_nodes(&cluster, 1, 0);
     let (code, task) = restart(&cluster, "2", "rebalance");
     assert_eq!((code, &task["node"], &task["restarts"]), (0, &json!(2), &json!(1)));
 }
@@ -313,10 +312,11 @@ fn a_task_supervisor_restarts_tasks_and_reports_unreachable_nodes() {
 fn a_repeated_drain_is_refused_once_another_node_has_failed() {
     let cluster = Cluster::start_three_nodes_in_zones(3).expect("a cluster");
     let drain = |option| cluster.cli(1, &["node", "drain", "3", option]).expect("it runs").0;
-    until("the drain of node 3", || drain("--wait=1m") == 0);
+    cluster.wait_until_healthy(1);
+    assert_eq!(drain("--wait=1m"), 0);
 
     cluster.kill(2).expect("killed");
-    until("the refusal of a second drain", || drain("--dry-run") == 3);
+    assert_eq!(drain("--dry-run"), 3);
 }
 
 #[test]

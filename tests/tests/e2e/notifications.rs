@@ -5,17 +5,17 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use anyhow::Context;
 use serde_json::{Value, json};
 
 use nethical_launcher::process::Process;
 use nethical_tests::cluster::{Cluster, pause};
 use nethical_tests::required_path;
+use nethical_tests::wait::wait_for;
 
 const POLICY: &str = "//@ base = \"none\"\n@id(\"p\") permit(principal, action, resource);\n\
     @id(\"ask\") @verdict(\"escalate\") @approvers(\"finance\") forbid(principal, action, resource == Tool::\"wire\");\n";
 const SECRET: &str = "whsec_AAECAwQFBgcICQoLDA0ODxAREhMUFRYX";
-/// Timeout for events that have no guaranteed delivery time.
-const WAIT: Duration = Duration::from_secs(40);
 
 /// A running `receivers.py` script, which receives the webhooks and emails.
 struct Receivers {
@@ -36,22 +36,17 @@ impl Receivers {
     }
 
     /// Waits until the script prints a line of the given kind for which `fits` returns `true`.
-    fn wait_for(&self, kind: &str, within: Duration, fits: impl Fn(&Value) -> bool) -> Value {
-        let started_at = Instant::now();
-        loop {
-            let text = std::fs::read_to_string(&self.output).expect("the file reads");
+    fn wait_for_line(&self, kind: &str, fits: impl Fn(&Value) -> bool) -> Value {
+        wait_for(&format!("the expected {kind}"), || {
+            let text = std::fs::read_to_string(&self.output)?;
             let mut lines =
                 text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()?.get(kind).cloned());
-            if let Some(found) = lines.find(&fits) {
-                return found;
-            }
-            assert!(started_at.elapsed() < within, "no such {kind} within {within:?}:\n{text}");
-            pause(Duration::from_millis(20));
-        }
+            lines.find(&fits).with_context(|| format!("received so far:\n{text}"))
+        })
     }
 
-    fn webhook(&self, kind: &str, approval: &str, within: Duration) -> Value {
-        self.wait_for("webhook", within, |event| event["type"] == kind && event["data"]["approval"] == approval)
+    fn webhook(&self, kind: &str, approval: &str) -> Value {
+        self.wait_for_line("webhook", |event| event["type"] == kind && event["data"]["approval"] == approval)
     }
 }
 
@@ -87,7 +82,7 @@ fn approvers_are_notified_immediately_and_no_event_is_lost_in_a_failover() {
     let directory = tempfile::tempdir().expect("a directory");
     let receivers = Receivers::start(directory.path());
     let cluster = Cluster::start_three_nodes().expect("a cluster");
-    let ports = receivers.wait_for("ports", WAIT, |_| true);
+    let ports = receivers.wait_for_line("ports", |_| true);
     let bundle = directory.path().join("asks.cedar");
     std::fs::write(&bundle, POLICY).expect("written");
     ok(&cluster, &format!("policy put {} --activate --force", bundle.display()));
@@ -98,9 +93,11 @@ fn approvers_are_notified_immediately_and_no_event_is_lost_in_a_failover() {
     ok(&cluster, &format!("channel put ann --tenant bank --group finance {mail}"));
 
     let id = escalate(&cluster, "clerk");
-    let opened = receivers.webhook("approval.opened", &id, Duration::from_secs(2));
+    let escalated_at = Instant::now();
+    let opened = receivers.webhook("approval.opened", &id);
+    assert!(escalated_at.elapsed() < Duration::from_secs(2), "the webhook took {:?}", escalated_at.elapsed());
     assert_eq!((&opened["data"]["agent"], &opened["data"]["action"]), (&json!("clerk"), &json!("wire")));
-    let mail = receivers.wait_for("mail", WAIT, |mail| mail["text"].as_str().is_some_and(|text| text.contains(&id)));
+    let mail = receivers.wait_for_line("mail", |mail| mail["text"].as_str().is_some_and(|text| text.contains(&id)));
     assert_eq!(mail["to"], json!(["ann@example.com"]));
     assert!(!format!("{opened}{mail}").contains("Ruritania"), "arguments are left out: {opened} {mail}");
 
@@ -111,7 +108,7 @@ fn approvers_are_notified_immediately_and_no_event_is_lost_in_a_failover() {
     assert_ne!(approve_as("ben --group legal"), 0);
     assert_eq!(ok(&cluster, &format!("approval show {id}"))["state"], "pending");
     assert_eq!(approve_as("ann --group finance"), 0);
-    assert_eq!(receivers.webhook("approval.decided", &id, WAIT)["data"]["approver"], "ann");
+    assert_eq!(receivers.webhook("approval.decided", &id)["data"]["approver"], "ann");
 
     std::fs::write(&receivers.flag, "").expect("written");
     let escalate_all = |agents: std::ops::Range<u32>| agents.map(|n| escalate(&cluster, &format!("a{n}"))).collect();
@@ -124,6 +121,6 @@ fn approvers_are_notified_immediately_and_no_event_is_lost_in_a_failover() {
     cluster.kill(leader_of(&cluster, &id)).expect("killed");
     std::fs::remove_file(&receivers.flag).expect("removed");
     for id in replicated.iter().chain(&newest) {
-        receivers.webhook("approval.opened", id, WAIT);
+        receivers.webhook("approval.opened", id);
     }
 }

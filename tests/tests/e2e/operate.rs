@@ -2,11 +2,12 @@
 //! logs, metrics, status and the list of agents.
 
 use std::path::Path;
-use std::time::Duration;
 
+use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
-use nethical_tests::cluster::{Cluster, nethical, pause};
+use nethical_tests::cluster::{Cluster, nethical};
+use nethical_tests::wait::wait_for;
 
 /// Starts a node that is expected to refuse to start. Returns its exit code and the text on stderr.
 fn start_expecting_refusal(config: &Path, settings: &[&str]) -> (Option<i32>, String) {
@@ -110,17 +111,10 @@ fn names(list: &Value) -> Vec<String> {
 /// Waits until every partition responds and every agent's name is known, and returns the list of
 /// agents sorted by name.
 fn wait_for_agent_names(cluster: &Cluster, node: u16) -> Value {
-    let mut last = Value::Null;
-    for _ in 0..120 {
-        let (code, list) = cluster.cli(node, &["agent", "list", "--sort", "name"]).expect("it runs");
-        let is_named = |agent: &Value| agent["unnamed"].is_null();
-        if code == 0 && list["agents"].as_array().is_some_and(|agents| agents.iter().all(is_named)) {
-            return list;
-        }
-        last = list;
-        pause(Duration::from_millis(250));
-    }
-    panic!("some agents have no name: {last}");
+    let is_named = |agent: &Value| agent["unnamed"].is_null();
+    cluster.wait_for_json(node, "agent list --sort name", |list| {
+        list["agents"].as_array().is_some_and(|agents| agents.iter().all(is_named))
+    })
 }
 
 #[test]
@@ -169,15 +163,11 @@ fn slow_agents_of_all_partitions_are_listed_by_name_even_after_a_failover() {
 /// Polls `nethical status` on node 1 until it has the given exit code and summary. Returns the full
 /// output.
 fn wait_for_status(cluster: &Cluster, exit: i32, summary: &str) -> Value {
-    let mut last = (0, Value::Null);
-    for _ in 0..60 {
-        last = cluster.cli(1, &["status"]).expect("it runs");
-        if last.0 == exit && last.1["summary"] == summary {
-            return last.1;
-        }
-        pause(Duration::from_millis(500));
-    }
-    panic!("status never said {summary:?} with exit code {exit}: {last:?}");
+    wait_for(&format!("the summary {summary:?} with exit code {exit}"), || {
+        let (code, status) = cluster.cli(1, &["status"])?;
+        ensure!(code == exit && status["summary"] == summary, "exit code {code}: {}", status["summary"]);
+        Ok(status)
+    })
 }
 
 #[test]
@@ -196,16 +186,12 @@ fn slow_without_a_quorum_status_and_metrics_report_that_no_decisions_can_be_made
     assert!(groups.len() == 4 && groups.iter().all(|group| group["leader"].is_null()), "{output}");
     assert_eq!(cluster.cli(1, &["node", "leave", "2"]).expect("it runs").0, 10, "a change needs a quorum");
 
-    let leaderless = || {
-        let text = cluster.get(1, "/metrics").expect("metrics");
-        let name = "nethical_partitions_without_leader{";
-        text.as_str().expect("text").lines().any(|line| line.starts_with(name) && line.ends_with("} 4"))
-    };
-    let seen = (0..30).any(|_| {
-        leaderless() || {
-            pause(Duration::from_millis(500));
-            false
-        }
+    wait_for("the metric to report the missing leaders, even without traffic", || {
+        let metrics = cluster.get(1, "/metrics")?;
+        let mut lines = metrics.as_str().unwrap_or_default().lines();
+        let line =
+            lines.find(|line| line.starts_with("nethical_partitions_without_leader{")).context("no such metric")?;
+        ensure!(line.ends_with("} 4"), "{line}");
+        Ok(())
     });
-    assert!(seen, "the metric must report the missing leaders even without traffic");
 }

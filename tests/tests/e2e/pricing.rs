@@ -1,12 +1,10 @@
 //! End-to-end tests for the reservation and settlement of model calls.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 
 use nethical_client::{Action, ActionKind, ActionOutcome, Client, Code, Cost, DecisionId, Protocol, SettlementState};
 use nethical_client::{ProviderUsage, UsageFormat, UsageReport};
-use nethical_tests::cluster::{Cluster, pause};
+use nethical_tests::cluster::Cluster;
 use nethical_tests::shared::{self, SharedCluster};
 
 fn ok(cluster: &Cluster, command_line: &str) -> Value {
@@ -124,12 +122,7 @@ fn a_hard_cap_charges_the_worst_case_of_an_expired_call_until_it_is_settled() {
     });
     let id = id_of(&cluster.post(1, "/v1/decisions", call.to_string().as_bytes()).expect("an answer").1);
     let usage = || ok(cluster, "limit usage outlived")[0].clone();
-    for _ in 0..300 {
-        if usage()["reserved"] == 0 {
-            break;
-        }
-        pause(Duration::from_millis(100));
-    }
+    cluster.wait_for_json(1, "limit usage outlived", |usage| usage[0]["reserved"] == 0);
     assert_eq!(usage()["spent"], 1_050);
     assert_eq!(ok(cluster, "stats --tenant outlived")["total"]["spend_estimated"]["usd_micros"], 1_050);
 

@@ -6,12 +6,14 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
 use nethical_client::{Action, ActionKind, Client, Protocol};
 use nethical_tests::cluster::{Cluster, binary, nethical};
 use nethical_tests::history::{ClientResponse, check_limit, check_nothing_lost, check_nothing_repeated};
 use nethical_tests::shared;
+use nethical_tests::wait::wait_for;
 
 fn action(tenant: &str, agent: &str, name: &str, text: &str) -> Action {
     let line = json!({ "tenant": tenant, "agent_id": agent, "session": "s", "kind": "tool_call", "name": name, "args": { "text": text } });
@@ -40,24 +42,11 @@ fn trail(cluster: &Cluster, node: u16) -> BTreeMap<String, String> {
 }
 
 /// Waits until the audit trail on a node passes `check`. An acknowledged decision is durable on a
-/// quorum, but may reach the remaining replicas slightly later. Returns an error if the trail does
-/// not grow for 30 seconds.
-fn catch_up(
-    cluster: &Cluster,
-    node: u16,
-    check: impl Fn(&BTreeMap<String, String>) -> Result<(), String>,
-) -> Result<(), String> {
-    let mut found = trail(cluster, node);
-    let mut still = 0;
-    while let Err(lost) = check(&found) {
-        let before = std::mem::replace(&mut found, trail(cluster, node)).len();
-        still = if found.len() > before { 0 } else { still + 1 };
-        if still == 120 {
-            return Err(format!("node {node}: {lost}"));
-        }
-        std::thread::sleep(std::time::Duration::from_millis(250));
-    }
-    Ok(())
+/// quorum, but may reach the remaining replicas slightly later.
+fn wait_for_trail(cluster: &Cluster, node: u16, check: impl Fn(&BTreeMap<String, String>) -> Result<(), String>) {
+    wait_for(&format!("a complete audit trail on node {node}"), || {
+        check(&trail(cluster, node)).map_err(anyhow::Error::msg)
+    });
 }
 
 /// Checks that the production binary does not contain the simulator's deterministic `getrandom`, by
@@ -125,15 +114,15 @@ struct Load {
 
 impl Load {
     /// Waits until every worker has started and completed `more` further rounds.
-    async fn wait_for_rounds(&self, more: usize) {
+    fn wait_for_rounds(&self, more: usize) {
         let completed = || self.rounds.each_ref().map(|rounds| rounds.load(Ordering::Relaxed));
         // Wait for one extra round, because each worker may be in the middle of a round.
         let expected = completed().map(|rounds| rounds + 1 + more);
-        let started_at = std::time::Instant::now();
-        while completed().iter().zip(expected).any(|(rounds, expected)| *rounds < expected) {
-            assert!(started_at.elapsed().as_secs() < 120, "a worker has stalled: {:?} of {expected:?}", completed());
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-        }
+        wait_for(&format!("the workers to complete {expected:?} rounds"), || {
+            let completed = completed();
+            ensure!(completed.iter().zip(expected).all(|(rounds, expected)| *rounds >= expected), "{completed:?}");
+            Ok(())
+        });
     }
 }
 
@@ -172,11 +161,11 @@ async fn killing_a_leader_under_load_loses_and_repeats_nothing() {
             tokio::spawn(run_worker(client, worker, load.clone()))
         })
         .collect();
-    load.wait_for_rounds(5).await;
+    load.wait_for_rounds(5);
     cluster.kill(victim).expect("kill -9");
-    load.wait_for_rounds(10).await;
+    load.wait_for_rounds(10);
     cluster.restart(victim).expect("restart");
-    load.wait_for_rounds(10).await;
+    load.wait_for_rounds(10);
     load.stop.store(true, Ordering::Relaxed);
     let mut responses = Vec::new();
     for worker in workers {
@@ -185,7 +174,7 @@ async fn killing_a_leader_under_load_loses_and_repeats_nothing() {
     assert!(responses.len() > 100, "only {} decisions were made: the test shows nothing", responses.len());
     check_nothing_repeated(&responses).expect("nothing repeated");
     for node in 1..=3 {
-        catch_up(&cluster, node, |trail| check_nothing_lost(&responses, trail)).expect("nothing is lost");
+        wait_for_trail(&cluster, node, |trail| check_nothing_lost(&responses, trail));
     }
     let (code, report) = cluster.cli(victim, &["audit", "verify"]).expect("verify");
     assert_eq!((code, &report["ok"]), (0, &json!(true)), "{report}");
@@ -207,12 +196,13 @@ async fn all_nodes_killed_and_restarted_keep_all_state_even_without_the_local_in
         std::fs::remove_dir_all(cluster.dir(node).join("data").join("sled")).expect("the local index can be deleted");
     }
     cluster.run_dev().expect("the same directory again");
-    catch_up(&cluster, 2, |trail| check_nothing_lost(&responses, trail)).expect("nothing lost");
+    cluster.wait_until_healthy(1);
+    wait_for_trail(&cluster, 2, |trail| check_nothing_lost(&responses, trail));
     let is_prefix = |after: &BTreeMap<String, String>| {
         let gone = before.iter().find(|(id, hash)| after.get(*id) != Some(*hash));
         gone.map_or(Ok(()), |(id, _)| Err(format!("{id} is not in the trail as it was")))
     };
-    catch_up(&cluster, 3, is_prefix).expect("the trail is a prefix of what it is now");
+    wait_for_trail(&cluster, 3, is_prefix);
     let agent = cluster.get(3, "/v1/agents/bank/a3").expect("agent");
     assert_eq!(agent["state"], "quarantined");
     let limits = cluster.get(1, "/v1/limits?tenant=bank").expect("limits");
@@ -245,7 +235,7 @@ async fn slow_a_node_that_lost_its_disk_rejoins_as_a_new_incarnation_and_recover
     responses.extend(decide(3).await.iter().filter_map(ClientResponse::from_answer));
     assert_eq!(responses.len(), 360);
     check_nothing_repeated(&responses).expect("nothing repeated");
-    catch_up(&cluster, 2, |trail| check_nothing_lost(&responses, trail)).expect("the node has every leaf");
+    wait_for_trail(&cluster, 2, |trail| check_nothing_lost(&responses, trail));
     let (code, report) = cluster.cli(2, &["audit", "verify"]).expect("verify");
     assert_eq!((code, &report["ok"]), (0, &json!(true)), "{report}");
 }
@@ -369,16 +359,11 @@ async fn slow_without_a_quorum_a_node_refuses_within_its_deadline() {
     let (status, answer) = cluster.post(1, "/v1/decisions", body.to_string().as_bytes()).expect("an answer");
     assert!(matches!(status, 503 | 504), "{status}: {answer}");
     assert!(matches!(answer["class"].as_str(), Some("retry" | "unknown")), "{answer}");
-    let mut last = answer;
-    for _ in 0..10 {
-        let (status, answer) = cluster.post(1, "/v1/decisions", body.to_string().as_bytes()).expect("an answer");
-        last = answer;
-        if status == 503 {
-            assert!(last["retry_after_ms"].as_u64().is_some_and(|wait| wait > 0), "{last}");
-            return;
-        }
-    }
-    panic!("the node never found out that it has no quorum: {last}");
+
+    // Once the node knows that it has no quorum, it refuses instead of reporting an unknown outcome.
+    wait_for("node 1 to report that it is not ready", || cluster.get(1, "/readyz").err().context("it is ready"));
+    let (status, answer) = cluster.post(1, "/v1/decisions", body.to_string().as_bytes()).expect("an answer");
+    assert!(status == 503 && answer["retry_after_ms"].as_u64() > Some(0), "{status}: {answer}");
 }
 
 #[tokio::test]

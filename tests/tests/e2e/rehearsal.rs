@@ -3,16 +3,15 @@
 
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
+use anyhow::ensure;
 use serde_json::{Value, json};
 
 use nethical_launcher::process::Process;
-use nethical_tests::cluster::{Cluster, nethical, pause, spawn_quietly};
+use nethical_tests::cluster::{Cluster, nethical, spawn_quietly};
+use nethical_tests::wait::wait_for;
 
-/// Timeout for a node to refuse to start or to reconnect. It is generous because the host may be
-/// busy.
-const WAIT: Duration = Duration::from_secs(60);
+use crate::members::wait_for_exit;
 
 fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").args([from, to]).status().expect("it runs").success());
@@ -31,6 +30,9 @@ fn reset_nodes(cluster: &Cluster, init: &Path) {
 /// Checks that a decision comes with a receipt (an inclusion proof). Then returns the cluster id,
 /// the public key of the cluster log, and the nodes' cosigning keys.
 fn identity(cluster: &Cluster) -> [Value; 3] {
+    // Node 1 lists only the keys of the nodes that it can reach.
+    cluster.wait_until_healthy(1);
+
     let options = json!({ "receipt": "proof" });
     let action =
         json!({ "tenant": "shop", "agent_id": "a", "kind": "tool_call", "name": "search", "options": options })
@@ -48,11 +50,7 @@ fn refusal(dir: &Path) -> String {
     node.args(["node", "--config"]).arg(dir.join("config.toml")).stdout(Stdio::null());
     node.stderr(std::fs::File::create(&log).expect("a file"));
     let mut node = Process::spawn(&mut node).expect("it starts");
-    let started_at = Instant::now();
-    while node.is_running() && started_at.elapsed() < WAIT {
-        pause(Duration::from_millis(50));
-    }
-    let code = node.try_wait().expect("a child").and_then(|status| status.code());
+    let code = wait_for_exit(&mut node);
     let message = std::fs::read_to_string(log).expect("its words");
     assert_eq!(code, Some(3), "{message}");
     message
@@ -85,12 +83,13 @@ fn a_second_cluster_from_one_init_directory_has_a_new_identity_and_refuses_the_o
     // Wait until the keyring has grown by two entries of 33 to 65 bytes. A node adds the seed of its first
     // signing key at startup, and adds the cluster id shortly after the node becomes ready.
     let size = |dir: &Path| std::fs::metadata(dir.join("keyring")).expect("a keyring").len();
-    let started_at = Instant::now();
-    while size(&own) < size(&init.join("node-2")) + 2 * 33 {
-        assert!(started_at.elapsed() < WAIT, "the keyring does not get the cluster's id");
-        pause(Duration::from_millis(50));
-    }
+    wait_for("the cluster's id in the keyring", || {
+        let added = size(&own).saturating_sub(size(&init.join("node-2")));
+        ensure!(added >= 2 * 33, "the keyring has grown by {added} bytes");
+        Ok(())
+    });
     cluster.kill(2).expect("killed");
+    cluster.wait_until_available(1);
     assert_eq!(cluster.get(1, "/v1/audit/keys").expect("keys")["missing_nodes"], json!([2]));
     let kept = temporary.path().join("kept");
     copy(&own, &kept);
@@ -114,15 +113,7 @@ fn a_second_cluster_from_one_init_directory_has_a_new_identity_and_refuses_the_o
     put(&kept, "data");
     put(&kept, "keyring");
     cluster.restart(2).expect("it starts on its own disk");
-    // Node 1 lists only the keys of reachable nodes, and may reconnect to node 2 some time after
-    // node 2 is ready.
-    let started_at = Instant::now();
-    let mut restarted = identity(&cluster);
-    while restarted != real && started_at.elapsed() < WAIT {
-        pause(Duration::from_millis(200));
-        restarted = identity(&cluster);
-    }
-    assert_eq!(restarted, real);
+    assert_eq!(identity(&cluster), real);
     assert_eq!(cluster.cli(2, &["audit", "verify"]).expect("it runs").0, 0);
 }
 
@@ -146,19 +137,19 @@ fn slow_a_reinstalled_node_does_not_replace_a_partitions_only_replica_with_an_em
     let own = cluster.dir(2);
     let _others = [1, 3].map(|node| start(&cluster.dir(node), "ANYWHERE"));
     let resident = start(&own, "eu-west-1");
-    (1..=3).for_each(|node| cluster.wait_ready(node).expect("it is ready"));
+    for node in 1..=3 {
+        cluster.wait_ready(node);
+    }
 
     drop(resident);
     std::fs::remove_dir_all(own.join("data")).and_then(|()| std::fs::create_dir(own.join("data"))).expect("emptied");
     copy(&init.join("node-2").join("keyring"), &own.join("keyring"));
     let _resident = start(&own, "eu-west-1");
-    let started_at = Instant::now();
-    loop {
-        let (status, checks) = cluster.send("GET", 2, "/readyz?verbose", b"").unwrap_or_default();
-        if checks.to_string().contains("has lost its only replica, which was on this node") {
-            break;
-        }
-        assert!(status != 200 && started_at.elapsed() < WAIT, "{checks}");
-        pause(Duration::from_millis(100));
-    }
+    wait_for("the report of the lost replica", || {
+        let (status, checks) = cluster.send("GET", 2, "/readyz?verbose", b"")?;
+        let is_reported = checks.to_string().contains("has lost its only replica, which was on this node");
+        assert!(is_reported || status != 200, "the node must not become ready: {checks}");
+        ensure!(is_reported, "{checks}");
+        Ok(())
+    });
 }

@@ -3,12 +3,11 @@
 //! reach that data even if they first contact a node outside the residency.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use nethical_client::Protocol;
-use nethical_tests::cluster::{Cluster, pause};
+use nethical_tests::cluster::Cluster;
 
 /// The node that is outside the residency of both homes.
 const OUTSIDE: u16 = 1;
@@ -22,15 +21,11 @@ fn action_line(tenant: &str) -> String {
     json!({ "tenant": tenant, "agent_id": AGENT, "kind": "tool_call", "name": "find", "args": {} }).to_string()
 }
 
-/// Runs a command against the [`OUTSIDE`] node, retrying until it succeeds.
+/// Runs a command against the [`OUTSIDE`] node, and asserts that it succeeds.
 fn run(cluster: &Cluster, args: &[&str]) -> Value {
-    for _ in 0..120 {
-        if let (0, value) = cluster.cli(OUTSIDE, args).expect("it runs") {
-            return value;
-        }
-        pause(Duration::from_millis(250));
-    }
-    panic!("{args:?} does not succeed");
+    let (code, printed) = cluster.cli(OUTSIDE, args).expect("it runs");
+    assert_eq!(code, 0, "{args:?}: {printed}");
+    printed
 }
 
 /// Starts a cluster with the homes and tenants of [`RESIDENTS`], and the tenant `free`.
@@ -91,7 +86,9 @@ fn a_node_outside_a_residency_stores_none_of_the_homes_data_and_redirects_reques
 
     let page = cluster.get(OUTSIDE, "/v1/audit/entries?kind=decision").expect("a page");
     let count = |list: &Value| list.as_array().map_or(0, Vec::len);
-    assert_eq!([&page["entries"], &page["remote_homes"], &page["missing_partitions"]].map(count), [1, 2, 2], "{page}");
+    assert_eq!(count(&page["entries"]), 1, "only the decision of the tenant `free` is local: {page}");
+    assert_eq!(count(&page["remote_homes"]), RESIDENTS.len(), "{page}");
+    assert_eq!(count(&page["missing_partitions"]), partitions.len(), "{page}");
     assert_eq!(count(&run(&cluster, &["audit", "query", "--kind", "decision"])["entries"]), 5);
     assert_eq!(count(&run(&cluster, &["agent", "list"])["agents"]), 3);
     let out = cluster.data().join("trail.ndjson");

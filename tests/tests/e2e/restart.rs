@@ -3,10 +3,12 @@
 
 use std::time::{Duration, Instant};
 
+use anyhow::ensure;
 use serde_json::{Value, json};
 
 use nethical_tests::cluster::{Cluster, nethical, pause, spawn_quietly};
 use nethical_tests::machines::{Machines, endpoint};
+use nethical_tests::wait::wait_for;
 
 fn assert_decides(cluster: &Cluster, node: u16) {
     let action = json!({ "tenant": "shop", "agent_id": "a", "kind": "tool_call", "name": "search" }).to_string();
@@ -104,7 +106,7 @@ fn slow_nodes_restart_and_join_after_many_large_configuration_changes() {
     join.args(["dev", "add-node", "--region", "eu-west-1", "--wait", "3m", "--data"]).arg(cluster.data());
     let joined = join.output().expect("it runs");
     assert!(joined.status.success(), "{joined:?}");
-    cluster.wait_ready(4).expect("the new node is ready");
+    cluster.wait_ready(4);
     for node in 1..=4 {
         assert_eq!(cluster.get(node, "/v1/limits").expect("the limits"), limits, "node {node}");
     }
@@ -126,21 +128,19 @@ fn a_node_that_crashes_during_its_first_start_creates_its_remaining_groups() {
         .args(["--http-base", &(port - 1).to_string(), "--quic-base", &(port + 9).to_string()])
         .args(arguments);
     let dev = spawn_quietly(&mut command).expect("it starts");
-    let started_at = Instant::now();
-    let wait_until = |is_done: &dyn Fn() -> bool| {
-        while !is_done() && started_at.elapsed() < Duration::from_secs(90) {
-            pause(Duration::from_millis(1));
-        }
-        is_done()
-    };
+    wait_for("the start of the node", || {
+        cluster.pid(1)?;
+        Ok(std::fs::metadata(cluster.dir(1).join("data/state/identity"))?)
+    });
     // Kill the node as soon as it records in its keyring that the cluster exists.
     let keyring = || std::fs::read(cluster.dir(1).join("keyring")).ok();
-    wait_until(&|| cluster.pid(1).is_ok() && cluster.dir(1).join("data/state/identity").exists());
     let unmarked = keyring();
-    let is_marked = wait_until(&|| keyring() != unmarked);
-    let killed = cluster.kill(1);
+    wait_for("a change of the keyring", || {
+        ensure!(keyring() != unmarked, "it is unchanged");
+        Ok(())
+    });
+    cluster.kill(1).expect("it is killed");
     drop(dev);
-    assert!(is_marked && killed.is_ok(), "{killed:?}");
     cluster.run_dev().expect("it is ready after the crash");
     assert_decides(&cluster, 1);
 }
@@ -154,18 +154,20 @@ fn slow_changes_are_acknowledged_while_the_control_groups_leader_moves() {
     machines.set_variable("NETHICAL_TOKEN", machines.run_ok("cat zoo/admin-token").trim());
     machines.set_variable("NETHICAL_ENDPOINT", endpoint(&host));
     machines.start("zoo", &[1, 2, 3]);
-    machines.wait_for_output("nethical status -o json", r#""condition": "healthy""#);
+    machines.wait_until_healthy();
     machines.run_ok("nethical tenant put bank");
 
     let printed = machines.run_ok(
         "for limit in a b c; do
             while [ ! -e drained ]; do
-                amount=$((amount + 1)); nethical limit set bank $limit --lifetime $amount --key agent
+                amount=$((amount + 1)); nethical limit set bank $limit --lifetime $amount --key agent || echo FAILED
             done &
         done
-        for node in 1 2 3 1 2 3; do nethical node drain $node --wait; nethical node undrain $node; done
+        for node in 1 2 3 1 2 3; do
+            nethical node drain $node --wait || echo FAILED; nethical node undrain $node || echo FAILED
+        done
         touch drained; wait",
     );
     assert!(printed.contains("is drained") && printed.contains("usage kept: in effect everywhere"), "{printed}");
-    assert!(!printed.contains("PENDING"), "{printed}");
+    assert!(!printed.contains("PENDING") && !printed.contains("FAILED"), "{printed}");
 }

@@ -2,28 +2,13 @@
 //! hold prevents the erasure of an agent. The retention periods and the legal hold are visible from
 //! other nodes, and the erasure succeeds after the hold is lifted.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 
-use nethical_tests::cluster::{Cluster, pause};
+use nethical_tests::cluster::Cluster;
 use nethical_tests::shared;
 
-/// Polling interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum number of polls.
-const POLLS_MAX: usize = 240;
-
-/// Runs a command, retrying until the change is either acknowledged or definitely refused.
 fn run(cluster: &Cluster, node: u16, args: &[&str]) -> (i32, Value) {
-    for _ in 0..POLLS_MAX {
-        let (code, answer) = cluster.cli(node, args).expect("it runs");
-        if ![4, 10].contains(&code) {
-            return (code, answer);
-        }
-        pause(POLL_INTERVAL);
-    }
-    panic!("{args:?} never completed");
+    cluster.cli(node, args).expect("it runs")
 }
 
 #[test]

@@ -2,11 +2,8 @@
 //! decision. The record is written only once and names the viewer. It is erased when the decision's
 //! agent is erased, and the audit trail must still verify afterwards.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 
-use nethical_tests::cluster::pause;
 use nethical_tests::shared;
 
 #[test]
@@ -20,14 +17,8 @@ fn a_reveal_is_recorded_once_and_is_erased_with_its_agent() {
         assert_eq!((status, &entry["body"]["name"]), (200, &json!("find")), "{entry}");
     }
     let notices = |is_awaited: fn(&Value) -> bool| {
-        let read = |_| {
-            let page = cluster.get(2, "/v1/audit/entries?tenant=revealed&kind=notice").expect("a page");
-            is_awaited(&page["entries"][0]).then_some(page).or_else(|| {
-                pause(Duration::from_millis(250));
-                None
-            })
-        };
-        (0..120).find_map(read).expect("the notice")["entries"].take()
+        let path = "/v1/audit/entries?tenant=revealed&kind=notice";
+        cluster.wait_for_response(2, path, |page| is_awaited(&page["entries"][0]))["entries"].take()
     };
     let shown = notices(|notice| notice["body"].is_object());
     assert_eq!(shown.as_array().map(Vec::len), Some(1), "{shown}");

@@ -1,6 +1,9 @@
 //! Tests that the admin token and login sessions can be revoked, on clusters from `nethical init`.
 
+use anyhow::ensure;
+
 use nethical_tests::machines::{Machines, endpoint};
+use nethical_tests::wait::wait_for;
 
 /// Starts a cluster `zoo`, and points the commands at its first node. Returns the nodes' URLs.
 fn start(machines: &mut Machines, nodes: u32) -> Vec<String> {
@@ -11,7 +14,7 @@ fn start(machines: &mut Machines, nodes: u32) -> Vec<String> {
     machines.set_variable("NETHICAL_TOKEN", machines.run_ok("cat zoo/admin-token").trim());
     machines.set_variable("NETHICAL_ENDPOINT", &urls[0]);
     machines.start("zoo", &(1..=nodes).collect::<Vec<_>>());
-    machines.wait_for_output("nethical status -o json", r#""condition": "healthy""#);
+    machines.wait_until_healthy();
     urls
 }
 
@@ -28,21 +31,25 @@ fn a_rotated_admin_token_is_rejected_after_a_restart_and_during_an_outage() {
     machines.run_ok("nethical key create ann --role cluster-admin >ann");
 
     machines.run_ok("nethical key rotate admin-token --token $(cat ann) >new");
-    let members = |url: &str, file: &str| curl(&format!("-H \"Authorization: Bearer $(cat {file})\" {url}/v1/members"));
+    let status = |url: &str, file: &str| curl(&format!("-H \"Authorization: Bearer $(cat {file})\" {url}/v1/status"));
     for url in &urls {
-        let statuses = ["zoo/admin-token", "new", "ann"].map(|file| machines.run_ok(&members(url, file)));
+        let statuses = ["zoo/admin-token", "new", "ann"].map(|file| machines.run_ok(&status(url, file)));
         assert_eq!(statuses, ["401", "200", "200"], "{url}");
     }
 
     machines.kill("zoo");
     machines.start("zoo", &[1]);
-    machines.wait_for_output(&members(&urls[0], "new"), "200");
-    assert_eq!(machines.run_ok(&members(&urls[0], "zoo/admin-token")), "503");
+    wait_for("node 1 to accept the new token", || {
+        let (_, printed) = machines.run(&status(&urls[0], "new"));
+        ensure!(printed == "200", "HTTP status {printed}");
+        Ok(())
+    });
+    assert_eq!(machines.run_ok(&status(&urls[0], "zoo/admin-token")), "503");
 
     machines.set_variable("NETHICAL_LISTENER_ADMIN_TOKEN", "0123456789abcdef0123456789abcdef");
     machines.start("zoo", &[2]);
     machines.wait_for_output("nethical key list --token $NETHICAL_LISTENER_ADMIN_TOKEN", "admin-token-2");
-    machines.wait_for_output(&members(&urls[0], "zoo/admin-token"), "401");
+    assert_eq!(machines.run_ok(&status(&urls[0], "zoo/admin-token")), "401");
 }
 
 #[test]
@@ -60,10 +67,8 @@ fn a_logout_invalidates_copies_of_the_cookie_on_every_node_and_is_audited() {
     assert_eq!(machines.run_ok(&curl(&format!("-X DELETE --cookie $COOKIE {session}"))), "200");
     assert!(statuses().eq(["401"; 3]));
     let id = machines.run_ok("echo ${COOKIE#*=} | cut -d_ -f1");
+    let trail = machines.run_ok("nethical audit query --kind control -o json");
     for event in ["started", "ended"] {
-        machines.wait_for_output(
-            "nethical audit query --kind control -o json",
-            &format!("login session {} {event}", id.trim()),
-        );
+        assert!(trail.contains(&format!("login session {} {event}", id.trim())), "{trail}");
     }
 }

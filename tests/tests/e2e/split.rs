@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 
+use anyhow::ensure;
 use serde_json::{Value, json};
 
-use nethical_tests::cluster::{Cluster, nethical, pause};
+use nethical_tests::cluster::{Cluster, nethical};
+use nethical_tests::wait::wait_for;
 
 const AGENTS: u64 = 40;
 
@@ -89,15 +90,13 @@ fn slow_agents_keep_their_counters_holds_requests_and_names_while_their_partitio
     });
     assert!(is_balanced && logs.len() > 1, "{logs:?}");
 
-    let started_at = Instant::now();
-    let named = || {
+    wait_for("the names of all agents", || {
         let listed = cluster.get(2, "/v1/agents?tenant=t&limit=200").expect("it answers");
-        listed["agents"].as_array().expect("agents").iter().filter(|agent| agent["unnamed"] != true).count() as u64
-    };
-    while named() != 2 * AGENTS {
-        assert!(started_at.elapsed() < Duration::from_secs(120), "{} agents have names", named());
-        pause(Duration::from_millis(500));
-    }
+        let named =
+            listed["agents"].as_array().expect("agents").iter().filter(|agent| agent["unnamed"] != true).count();
+        ensure!(named as u64 == 2 * AGENTS, "{named} agents have names");
+        Ok(())
+    });
     let holds = cluster.get(2, "/v1/holds?tenant=t").expect("it answers");
     assert_eq!(holds["holds"].as_array().map(Vec::len), Some(AGENTS as usize), "{holds}");
     for (agent, first) in (0..).zip(&first) {

@@ -1,14 +1,20 @@
 //! Follows docs/operations/stolen-node.md with real nodes, and checks what the stolen files can still do.
 
-use serde_json::Value;
+use anyhow::ensure;
 
 use nethical_tests::machines::{Machines, endpoint, node_variables, peer_address};
-
-const HEALTHY: &str = r#""condition": "healthy""#;
+use nethical_tests::wait::{wait_for, wait_until_ready};
 
 fn assert_refused(machines: &Machines, line: &str, reason: &str) {
     let (code, printed) = machines.run(line);
     assert!(code != 0 && printed.contains(reason), "{line}: {code}: {printed}");
+}
+
+/// Waits until the node on `host` is ready, and asserts that it knows `tenant`.
+fn assert_lists_tenant(machines: &Machines, host: &str, tenant: &str) {
+    wait_until_ready(&endpoint(host));
+    let tenants = machines.run_ok(&format!("nethical tenant list --endpoint {}", endpoint(host)));
+    assert!(tenants.contains(tenant), "{tenants}");
 }
 
 #[test]
@@ -20,9 +26,9 @@ fn after_the_runbook_a_stolen_node_opens_no_new_backup_and_authenticates_nowhere
     machines.set_variable("NETHICAL_TOKEN", machines.run_ok("cat zoo/admin-token").trim());
     machines.set_variable("NETHICAL_ENDPOINT", endpoint(&hosts[0]));
     machines.start("zoo", &[1, 2, 3]);
-    machines.wait_for_output("nethical status -o json", HEALTHY);
+    machines.wait_until_healthy();
     machines.run_ok("nethical tenant put shop && nethical node token create --region eu-west-1 >old-token");
-    machines.wait_for_output("nethical backup status --wait && echo saved", "saved");
+    machines.run_ok("nethical backup status --wait");
 
     // The thief has the node's files, the join token and even the recovery key.
     machines.kill("zoo/node-3");
@@ -32,29 +38,25 @@ fn after_the_runbook_a_stolen_node_opens_no_new_backup_and_authenticates_nowhere
     assert_refused(&machines, "nethical cluster rotate-keys --new-recovery-key new-key", "node 3 is unreachable");
     assert!(!machines.path("new-key").exists(), "a refused key must not be mistaken for the real one");
 
-    let load = "nethical load --tenant shop --rps 50 --duration 5 --protocol quic --ca thief/node-3/ca.pem -o json";
-    machines.spawn("load", &format!("until [ -e stop ]; do {load} >>load.json 2>load.err; done; echo done >stop"));
+    machines.start_load("--tenant shop --rps 50 --duration 5 --protocol quic --ca thief/node-3/ca.pem");
     let join =
         |token: &str| format!("NETHICAL_JOIN_ADDRESS={} NETHICAL_JOIN_TOKEN=$(cat {token})", peer_address(&hosts[0]));
     machines.start_with("n4", &format!("{} {}", node_variables("n4", &hosts[3]), join("old-token")));
-    machines
-        .wait_for_output(r#"nethical node list -o json | grep -c '"state": "up"' | sed 's/$/ members/'"#, "4 members");
-    machines.wait_for_output("nethical node forget 3 && echo removed", "removed");
-    // Leaders may still be moving. If a rotation fails after it has started, its recovery key is kept,
-    // so each attempt needs a new file.
-    machines.wait_for_output(
-        "key=$(mktemp -u key-XXXXXX) && nethical cluster rotate-keys --new-ca new-ca.pem --new-recovery-key $key \
-         && mv $key new-key",
-        "a restore now needs",
-    );
-    machines.wait_for_output("nethical node token create --region eu-west-1 >token && echo confirmed", "confirmed");
+    wait_for("node 4 to be up and node 3 to be unreachable", || {
+        let list = machines.json("nethical node list");
+        let stolen = &list["members"][2];
+        let new = &list["members"][3];
+        ensure!(stolen["reachable"] == false && new["state"] == "up" && new["reachable"] == true, "{list}");
+        Ok(())
+    });
+    machines.run_ok("nethical node forget 3");
+    let printed = machines.run_ok("nethical cluster rotate-keys --new-ca new-ca.pem --new-recovery-key new-key");
+    assert!(printed.contains("a restore now needs"), "{printed}");
+    machines.run_ok("nethical node token create --region eu-west-1 >token");
     machines.start_with("n5", &format!("{} {}", node_variables("n5", &hosts[4]), join("token")));
-    machines.wait_for_output(&format!("nethical tenant list --endpoint {}", endpoint(&hosts[4])), "shop");
-    machines.run_ok("nethical tenant put later && nethical audit key rotate --now && touch stop");
-    machines.wait_for_output("cat stop", "done");
-    let reports = machines.run_ok("cat load.json");
-    let reports: Vec<Value> = serde_json::Deserializer::from_str(&reports).into_iter().flatten().collect();
-    assert!(!reports.is_empty() && reports.iter().all(|report| report["errors"] == 0), "{reports:?}");
+    assert_lists_tenant(&machines, &hosts[4], "shop");
+    machines.run_ok("nethical tenant put later && nethical audit key rotate --now");
+    machines.finish_load();
 
     machines.run_ok("nethical backup status --wait && cmp new-ca.pem zoo/node-1/ca.pem && cmp new-ca.pem n5/ca.pem");
     machines.load("--tenant later --rps 20 --duration 1 --protocol quic --ca new-ca.pem");
@@ -78,7 +80,7 @@ fn after_the_runbook_a_stolen_node_opens_no_new_backup_and_authenticates_nowhere
         hosts[4]
     ));
     machines.start("new", &[1]);
-    machines.wait_for_output(&format!("nethical tenant list --endpoint {}", endpoint(&hosts[4])), "later");
+    assert_lists_tenant(&machines, &hosts[4], "later");
     machines.run_ok("cmp new-ca.pem new/ca/ca.pem && cmp thief/recovery-key new/recovery-key");
 }
 
@@ -92,7 +94,8 @@ fn a_rotation_does_not_succeed_until_the_new_keys_are_in_the_backup() {
     machines.set_variable("NETHICAL_TOKEN", machines.run_ok("cat zoo/admin-token").trim());
     machines.set_variable("NETHICAL_ENDPOINT", endpoint(&host));
     machines.start("zoo", &[1]);
-    machines.wait_for_output("nethical backup status --wait && echo saved", "saved");
+    machines.wait_until_healthy();
+    machines.run_ok("nethical backup status --wait");
 
     machines.run_ok("mv store away && touch store");
     assert_refused(&machines, "nethical cluster rotate-keys --new-recovery-key new-key", "keep all recovery keys");
@@ -124,7 +127,9 @@ fn a_node_refuses_a_rotation_while_it_runs_another() {
     machines.set_variable("NETHICAL_TOKEN", machines.run_ok("cat zoo/admin-token").trim());
     machines.set_variable("NETHICAL_ENDPOINT", endpoint(&host));
     machines.start("zoo", &[1]);
-    machines.wait_for_output("nethical cluster rotate-keys", "now uses master key");
+    machines.wait_until_healthy();
+    let printed = machines.run_ok("nethical cluster rotate-keys");
+    assert!(printed.contains("now uses master key"), "{printed}");
 
     let curl = "curl -s --noproxy '*' --parallel --parallel-immediate -H \"Authorization: Bearer $NETHICAL_TOKEN\"";
     let urls = " $NETHICAL_ENDPOINT/v1/cluster/keys/rotate".repeat(8);

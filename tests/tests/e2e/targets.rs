@@ -153,17 +153,23 @@ fn targets_are_listed_by_agent_and_user_in_pages_and_are_erased_with_them() {
         always_allow(cluster, &pay(cluster, user, payee, 40));
     }
     always_allow(cluster, &shell(cluster, "coder", SHOP, "cat .env"));
-    let counts = || ["", " --agent clerk", " --user ben"].map(|options| listed(cluster, options).len());
-    assert_eq!(counts(), [4, 3, 2]);
+    let count = |options| listed(cluster, options).len();
+    assert_eq!(count(""), 4, "three payees and one command");
+    assert_eq!(count(" --agent clerk"), 3, "the payees of ben and wren");
+    assert_eq!(count(" --user ben"), 2);
 
     let first = cluster.get(2, "/v1/approved-targets?limit=3").expect("a page");
     let rest = cluster.get(3, &format!("/v1/approved-targets?cursor={}", text(&first["cursor"]))).expect("a page");
     assert_eq!(rest["targets"], json!([listed(cluster, "")[3]]));
 
     ok(cluster, "audit erase --tenant default --person ben");
-    assert_eq!(counts(), [2, 1, 0]);
+    assert_eq!(count(""), 2, "wren's payee and the command");
+    assert_eq!(count(" --agent clerk"), 1, "wren's payee");
+    assert_eq!(count(" --user ben"), 0);
     ok(cluster, "audit erase --tenant default --agent coder");
-    assert_eq!(counts(), [1, 1, 0]);
+    assert_eq!(count(""), 1, "wren's payee");
+    assert_eq!(count(" --agent clerk"), 1, "wren's payee");
+    assert_eq!(count(" --user ben"), 0);
     assert_eq!(shell(cluster, "coder", SHOP, "cat .env")["verdict"], "escalate");
 }
 

@@ -1,17 +1,10 @@
 //! End-to-end test of full-text search. Once a tenant has enabled search, every node finds the
 //! matching audit entries, except for the entries of an erased agent.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 
-use nethical_tests::cluster::{Cluster, pause};
+use nethical_tests::cluster::Cluster;
 use nethical_tests::shared;
-
-/// Polling interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum number of polls.
-const POLLS_MAX: usize = 240;
 
 fn act(cluster: &Cluster, agent: &str, text: &str) {
     let line = json!({
@@ -30,20 +23,14 @@ fn search(cluster: &Cluster, node: u16, text: &str) -> (i32, Vec<String>) {
     (code, page["entries"].as_array().into_iter().flatten().map(agent).collect())
 }
 
-/// Repeats a search until it finds exactly the expected agents. Retries are needed because a
-/// replica may lag or may not have applied a setting yet.
-fn until_found(cluster: &Cluster, node: u16, text: &str, agents: &[&str]) {
-    let mut last = None;
-    for _ in 0..POLLS_MAX {
-        let (code, mut now) = search(cluster, node, text);
-        now.sort();
-        if code == 0 && now == agents {
-            return;
-        }
-        last = Some((code, now));
-        pause(POLL_INTERVAL);
-    }
-    panic!("node {node} finds {last:?} for {text:?}, not {agents:?}");
+/// Asserts that a search finds exactly the entries of the given agents.
+fn assert_found(cluster: &Cluster, node: u16, text: &str, agents: &[&str]) {
+    let (code, mut found) = search(cluster, node, text);
+    found.sort();
+    assert!(
+        code == 0 && found == agents,
+        "node {node} finds {found:?} for {text:?} (exit code {code}), not {agents:?}"
+    );
 }
 
 #[test]
@@ -56,19 +43,19 @@ fn text_search_finds_entries_once_their_tenant_enables_it() {
     let (code, ack) = cluster.cli(2, &["tenant", "put", "air", "--text-search", "on"]).expect("it runs");
     assert_eq!(code, 0, "{ack}");
     for node in 1..=3 {
-        until_found(cluster, node, "REFUND", &["ann", "bob"]);
-        until_found(cluster, node, "refund*", &["ann", "bob", "cid"]);
-        until_found(cluster, node, "fare jurgen", &["ann"]);
-        until_found(cluster, node, "\"the fare was\"", &["ann"]);
-        until_found(cluster, node, "a-77 417 write_note", &["cid"]);
-        until_found(cluster, node, "xylophone", &[]);
+        assert_found(cluster, node, "REFUND", &["ann", "bob"]);
+        assert_found(cluster, node, "refund*", &["ann", "bob", "cid"]);
+        assert_found(cluster, node, "fare jurgen", &["ann"]);
+        assert_found(cluster, node, "\"the fare was\"", &["ann"]);
+        assert_found(cluster, node, "a-77 417 write_note", &["cid"]);
+        assert_found(cluster, node, "xylophone", &[]);
     }
     let (code, view) =
         cluster.cli(3, &["audit", "erase", "--tenant", "air", "--agent", "ann", "--reason", "test"]).expect("it runs");
     assert_eq!((code, &view["state"]), (0, &json!("erased")), "{view}");
     for node in 1..=3 {
-        until_found(cluster, node, "refund", &["bob"]);
-        until_found(cluster, node, "jürgen", &[]);
+        assert_found(cluster, node, "refund", &["bob"]);
+        assert_found(cluster, node, "jürgen", &[]);
     }
     for bad in ["", "!?", "\"open"] {
         assert_eq!(search(cluster, 1, bad).0, 1, "{bad:?} is not a valid query");

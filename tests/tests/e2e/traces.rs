@@ -4,12 +4,14 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use anyhow::ensure;
 use prost::Message;
 
-use nethical_tests::cluster::{Cluster, pause};
+use nethical_tests::cluster::Cluster;
 use nethical_tests::machines::{Machines, endpoint, node_variables};
+use nethical_tests::wait::wait_for;
 
 /// The OTLP message `ExportTraceServiceRequest`. This type and the types below declare only the
 /// fields that the test reads.
@@ -86,20 +88,24 @@ fn a_trace_follows_a_decision_from_the_listener_to_the_leader_and_back() {
     for leader in ["decide/route", "decide/route/forward/forwarded"] {
         missing.extend(["actor", "propose", "reply"].map(|stage| format!("{leader}/{stage}")));
     }
+    for command in [&["status", "--wait=2m"][..], &["tenant", "put", "shop"]] {
+        assert_eq!(cluster.cli(1, command).expect("it runs").0, 0);
+    }
+
+    // One node is the leader of the agent's partition, and the other nodes forward the request to it.
     let action = br#"{"tenant":"shop","agent_id":"clerk","kind":"tool_call","name":"search"}"#;
-    let started_at = Instant::now();
+    for node in 1..=3 {
+        let (status, answer) = cluster.post(node, "/v1/decisions", action).expect("an answer");
+        assert_eq!(status, 200, "{answer}");
+    }
+
     let mut spans = Vec::new();
-    while !missing.is_empty() {
-        assert!(started_at.elapsed() < Duration::from_secs(60), "the collector lacks {missing:?}");
-        // One node is the leader of the agent's partition, and the other nodes forward the request
-        // to it.
-        for node in 1..=3 {
-            cluster.post(node, "/v1/decisions", action).expect("an answer");
-        }
-        pause(Duration::from_millis(500));
+    wait_for("the spans of the decisions", || {
         spans.extend(arriving.try_iter());
         missing.retain(|expected| spans.iter().all(|span| path(&spans, span) != *expected));
-    }
+        ensure!(missing.is_empty(), "the collector lacks {missing:?}");
+        Ok(())
+    });
 }
 
 #[test]
@@ -119,7 +125,7 @@ fn spans_for_a_loopback_collector_bypass_the_proxy() {
     machines.set_variable("OTEL_BSP_SCHEDULE_DELAY", "100");
     let settings = format!("NETHICAL_LISTENER_ADMIN_TOKEN=$NETHICAL_TOKEN NETHICAL_TRACES_OTLP_URL={url}");
     machines.start_with("n1", &format!("{} {settings}", node_variables("n1", &host)));
-    machines.wait_for_output("nethical status -o json", r#""condition": "healthy""#);
+    machines.wait_until_healthy();
 
     machines.run_ok("nethical tenant put shop");
     machines.load("--tenant shop --rps 10 --duration 1 --agents 2");

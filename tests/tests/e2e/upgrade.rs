@@ -4,8 +4,8 @@
 use serde_json::Value;
 
 use nethical_tests::machines::{Machines, endpoint, node_variables, peer_address};
+use nethical_tests::wait::wait_until_ready;
 
-const HEALTHY: &str = r#""condition": "healthy""#;
 const NODES: [u32; 3] = [1, 2, 3];
 const OLD: &str = "\"$BINARY\"";
 const NEW: &str = "\"$NEXT_BINARY\"";
@@ -14,15 +14,13 @@ const NEW: &str = "\"$NEXT_BINARY\"";
 fn install(machines: &mut Machines, hosts: &[String], node: u32, binary: &str) {
     let other = format!("--endpoint {}", endpoint(&hosts[node as usize % hosts.len()]));
     let name = format!("zoo/node-{node}");
-    machines.wait_for_output(&format!("nethical node drain {node} --wait {other}"), "is drained");
+    let printed = machines.run_ok(&format!("nethical node drain {node} --wait {other}"));
+    assert!(printed.contains("is drained"), "{printed}");
     machines.kill(&name);
     machines.spawn(&name, &format!("exec {binary} node --config {name}/config.toml 2>>zoo-{node}.log"));
-    machines.wait_for_output(
-        &format!("curl -s --noproxy '*' {}/readyz", endpoint(&hosts[node as usize - 1])),
-        r#""ready":true"#,
-    );
+    wait_until_ready(&endpoint(&hosts[node as usize - 1]));
     machines.run_ok(&format!("nethical node undrain {node} {other}"));
-    machines.wait_for_output("nethical status -o json", HEALTHY);
+    machines.wait_until_healthy();
     machines.run_ok("nethical cluster checksum");
 }
 
@@ -53,18 +51,14 @@ fn a_cluster_is_upgraded_rolled_back_upgraded_and_finalized_under_load() {
     machines.set_variable("NETHICAL_TOKEN", machines.run_ok("cat zoo/admin-token").trim());
     machines.set_variable("NETHICAL_ENDPOINT", &urls[0]);
     machines.start("zoo", &NODES);
-    machines.wait_for_output("nethical status -o json", HEALTHY);
+    machines.wait_until_healthy();
 
     // The limit denies half of the load, so that the changed rule affects many entries.
     machines.run_ok("nethical tenant put shop && nethical limit set shop pace --rate 1 --period 1s --key agent");
     machines.run_ok("nethical tenant put probe && nethical limit set probe pace --rate 1 --period 1h --key agent");
-    let load = format!("nethical load --tenant shop --rps 200 --duration 10 --endpoint {}", urls.join(" --endpoint "));
-    machines
-        .spawn("load", &format!("until [ -e stop ]; do {load} -o json >>load.json 2>load.err; done; echo done >stop"));
-    machines.wait_for_output(
-        "nethical audit query --tenant shop -o json | grep -o -m1 '[0-9]*\\.1\\.[0-9]*' | tee id",
-        ".1.",
-    );
+    machines.start_load(&format!("--tenant shop --rps 200 --duration 10 --endpoint {}", urls.join(" --endpoint ")));
+    machines.wait_for_output("nethical audit query --tenant shop -o json", "decision_id");
+    machines.run_ok("nethical audit query --tenant shop -o json | grep -o -m1 '[0-9]*\\.1\\.[0-9]*' >id");
     machines.run_ok("nethical audit prove $(cat id) --out old.proof");
 
     install(&mut machines, &hosts, 1, NEW);
@@ -77,12 +71,9 @@ fn a_cluster_is_upgraded_rolled_back_upgraded_and_finalized_under_load() {
     machines.wait_for_output("nethical node list", "run `nethical cluster finalize`");
     assert!(machines.run_ok("nethical cluster finalize").contains("now uses version 2"));
     assert!(rounds_retry_time(&machines, &urls[0]));
-    machines.run_ok("nethical cluster checksum && touch stop");
+    machines.run_ok("nethical cluster checksum");
 
-    machines.wait_for_output("cat stop", "done");
-    let reports = machines.run_ok("cat load.json");
-    let reports: Vec<Value> = serde_json::Deserializer::from_str(&reports).into_iter().flatten().collect();
-    assert!(!reports.is_empty() && reports.iter().all(|report| report["errors"] == 0), "{reports:?}");
+    machines.finish_load();
     machines.run_ok("nethical audit verify && nethical audit prove $(cat id) && nethical audit key vkey >keys");
     machines.run_ok("nethical audit verify --proof old.proof --key keys");
     machines.run_ok(&format!("{NEW} backup verify --config zoo/node-1/config.toml"));

@@ -14,9 +14,10 @@ fn slow_the_first_key_authenticates_the_trail_after_rotations_and_a_foreign_key_
     machines.set_variable("NETHICAL_ENDPOINT", endpoint(&host));
     let own = node_variables("only", &host);
     machines.start_with("only", &format!("{own} NETHICAL_LISTENER_ADMIN_TOKEN=$NETHICAL_TOKEN"));
-    machines.wait_for_output("nethical audit key vkey --cluster | tee first.vkey", "/cluster/1+");
+    machines.wait_until_healthy();
+    machines.run_ok("nethical audit key vkey --cluster >first.vkey");
     machines.run_ok("nethical audit key rotate --now && nethical audit key rotate --now");
-    machines.wait_for_output("nethical audit prove 2.1.0 --out saved.proof", "leaf hash");
+    machines.run_ok("nethical audit prove 2.1.0 --out saved.proof");
 
     for mode in ["", "--data only", "--proof saved.proof"] {
         let unchecked = machines.run_ok(&format!("nethical audit verify {mode}"));

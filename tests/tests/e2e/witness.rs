@@ -4,17 +4,15 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
+use anyhow::{Context, ensure};
 use serde_json::json;
 
 use nethical_launcher::ports::Ports;
 use nethical_launcher::process::Process;
-use nethical_tests::cluster::{Cluster, nethical, pause, spawn_quietly};
+use nethical_tests::cluster::{Cluster, nethical, spawn_quietly};
+use nethical_tests::wait::wait_for;
 
-/// Timeout for each step. It allows for the ten-second interval between calls to the witness,
-/// backoff after failures and a busy host.
-const WAIT: Duration = Duration::from_secs(180);
 const NAME: &str = "w.example/1";
 
 /// Starts a witness. Dropping the returned process kills the witness.
@@ -35,18 +33,6 @@ fn create_witness_key(data: &Path) -> String {
     String::from_utf8(output.stdout).expect("text").trim().to_owned()
 }
 
-/// Calls `attempt` until it returns a value.
-fn until<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
-    let started_at = Instant::now();
-    loop {
-        if let Some(found) = attempt() {
-            return found;
-        }
-        assert!(started_at.elapsed() < WAIT, "{what}");
-        pause(Duration::from_millis(200));
-    }
-}
-
 /// Returns the size of the cluster log's checkpoint on a node, or `None` if the witness has not
 /// cosigned it.
 fn cosigned_size(cluster: &Cluster, node: u16) -> Option<u64> {
@@ -54,6 +40,16 @@ fn cosigned_size(cluster: &Cluster, node: u16) -> Option<u64> {
     let note = note.as_str()?;
     let is_signed = note.lines().any(|line| line.starts_with(&format!("\u{2014} {NAME} ")));
     note.lines().nth(1)?.parse().ok().filter(|_| is_signed)
+}
+
+/// Waits until a node's checkpoint of the cluster log is cosigned and covers more than `size` entries.
+/// Returns its size.
+fn wait_for_cosignature(cluster: &Cluster, node: u16, size: u64) -> u64 {
+    wait_for(&format!("a cosigned checkpoint of more than {size} entries on node {node}"), || {
+        let cosigned = cosigned_size(cluster, node).context("the checkpoint is not cosigned")?;
+        ensure!(cosigned > size, "it covers {cosigned} entries");
+        Ok(cosigned)
+    })
 }
 
 /// Submits actions so that some of the audit logs grow.
@@ -97,16 +93,14 @@ fn slow_a_witness_keeps_its_state_across_a_crash_and_detects_a_rolled_back_clust
     let log = logs[0].as_str().expect("the cluster log's key").to_owned();
     decide(&cluster, 1, "a");
     let witness = start_witness(&data, port, &log);
-    let first = until("every node shows what the witness signed", || {
-        (1..=3).map(|node| cosigned_size(&cluster, node)).collect::<Option<Vec<u64>>>()
-    });
+    let first = [1, 2, 3].map(|node| wait_for_cosignature(&cluster, node, 0));
 
     // The cluster keeps working while the witness is down. After a restart, the witness resumes
     // where it stopped.
     drop(witness);
     decide(&cluster, 2, "b");
     let witness = start_witness(&data, port, &log);
-    let second = until("the witness signs more", || cosigned_size(&cluster, 2).filter(|size| *size > first[1]));
+    let second = wait_for_cosignature(&cluster, 2, first[1]);
 
     // Copy the cluster's data now and roll back to the copy later, so that the cluster's history
     // forks.
@@ -115,7 +109,7 @@ fn slow_a_witness_keeps_its_state_across_a_crash_and_detects_a_rolled_back_clust
     copy(cluster.data(), &before);
     cluster.run_dev().expect("it starts");
     decide(&cluster, 1, "c");
-    until("the witness signs more", || cosigned_size(&cluster, 1).filter(|size| *size > second));
+    wait_for_cosignature(&cluster, 1, second);
     assert_eq!(conflicts(&cluster), 0, "a cluster that starts again is not a conflict");
     cluster.kill_all().expect("killed");
     for node in 1..=3 {
@@ -128,12 +122,14 @@ fn slow_a_witness_keeps_its_state_across_a_crash_and_detects_a_rolled_back_clust
     drop(witness);
     cluster.run_dev().expect("it starts");
     let witness = start_witness(&data, port, &log);
-    until("the witness reports a conflict", || Some(conflicts(&cluster)).filter(|count| *count > 0));
+    wait_for("the witness to report a conflict", || {
+        ensure!(conflicts(&cluster) > 0, "no node has counted a conflict");
+        Ok(())
+    });
     let action = json!({ "tenant": "t", "agent_id": "d", "kind": "tool_call", "name": "find" }).to_string();
     for node in 1..=3 {
-        let status = || cluster.get(node, "/v1/status").ok().map(|status| status.to_string());
-        until("each node names the reason", || {
-            status().filter(|text| text.contains("has cosigned a conflicting history"))
+        cluster.wait_for_response(node, "/v1/status", |status| {
+            status.to_string().contains("has cosigned a conflicting history")
         });
         assert_ne!(cluster.post(node, "/v1/decisions", action.as_bytes()).expect("an answer").0, 200);
     }
