@@ -17,7 +17,7 @@ use crate::control::state::{ControlCommandV1, blocklist};
 use crate::governance::agents::Agents;
 use crate::governance::approvals::Approvals;
 use crate::replicas::control_sync::ControlClient;
-use crate::replicas::control_sync::change::commit;
+use crate::replicas::control_sync::change::{await_revision, commit, send_change};
 use crate::runtime::api::Handlers;
 use crate::runtime::host_status::HostStatus;
 use crate::runtime::rpc::rpcs;
@@ -197,7 +197,10 @@ async fn commit_until_acknowledged(
     caller: &Arc<Caller>,
     change: ControlCommandV1,
 ) -> Result<ControlAck, Problem> {
-    retry_until_acknowledged(|| commit(auth.control.clone(), caller.clone(), change.clone())).await
+    let author = caller.author();
+    let ack = retry_until_acknowledged(|| send_change(&auth.control, &author, change.clone())).await?;
+    await_revision(&auth.control, ack.revision).await;
+    Ok(ack)
 }
 
 /// Repeats `attempt`, up to [`ATTEMPTS_MAX`] times in total, while its outcome is unknown or its

@@ -10,8 +10,8 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 
-/// Timeout for one request.
-const TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for one request. Just after a node has failed, a change takes up to 15 seconds.
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for connecting, which is divided among the addresses of the service.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 

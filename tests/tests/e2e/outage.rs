@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use nethical_tests::cluster::{Cluster, pause};
+use nethical_tests::cluster::Cluster;
 
 /// The time within which a page must be shown.
 const PAGE_TIME_MAX: Duration = Duration::from_secs(3);
@@ -52,18 +52,11 @@ fn reads_are_partial_and_quick(signal: Signal) {
     }
 
     // Wait for the elections in the partitions that still have a quorum.
-    let started_at = Instant::now();
     let is_settled =
         |group: &Value| group["leader"].is_null() == group["id"].as_u64().is_some_and(|id| lost.contains(&id));
-    loop {
-        let status = cluster.get(asked, "/v1/status").expect("the status");
-        let groups = status["partitions"].as_array().expect("partitions");
-        if groups.iter().filter(|group| group["home"] != "").all(is_settled) {
-            break;
-        }
-        assert!(started_at.elapsed() < Duration::from_secs(60), "{status}");
-        pause(Duration::from_millis(100));
-    }
+    cluster.wait_for_response(asked, "/v1/status", |status| {
+        status["partitions"].as_array().expect("partitions").iter().all(is_settled)
+    });
 
     let read = |path: &str| {
         let started_at = Instant::now();
@@ -91,15 +84,8 @@ fn reads_are_partial_and_quick(signal: Signal) {
     // The hold is acknowledged once the lost partitions have passed the revocation bound, even if
     // their leaders have survived.
     let hold = ["hold", "place", "--tenant", "depot", "--allow-unmatched", "--reason", "drill"];
-    let first_placed = Instant::now();
-    loop {
-        let (code, placed) = cluster.cli(asked, &hold).expect("the command line runs");
-        if code == 0 {
-            break;
-        }
-        assert!(first_placed.elapsed() < Duration::from_secs(30), "the hold is not acknowledged: {placed}");
-        pause(Duration::from_millis(500));
-    }
+    let (code, placed) = cluster.cli(asked, &hold).expect("the command line runs");
+    assert_eq!(code, 0, "{placed}");
     let holds = read("/v1/holds?tenant=depot");
     assert_eq!(holds["holds"][0]["reason"], "drill", "{holds}");
     assert!(numbers(&holds["holds"][0]["awaiting"]).is_empty(), "{holds}");

@@ -23,7 +23,7 @@ use crate::control::state::view::ControlView;
 use crate::governance::auth::Auth;
 use crate::governance::auth::secrets::{check_valid, log_now_ns, random_id_and_secret};
 use crate::governance::auth::tokens::unauthenticated;
-use crate::replicas::control_sync::change::{await_revision, submit_change_as};
+use crate::replicas::control_sync::change::{await_revision, send_change};
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 /// Maximum age in seconds of a session that creates credentials. A stolen cookie could otherwise be
@@ -60,7 +60,7 @@ pub async fn start(auth: &Auth, caller: &Caller) -> Result<String, Problem> {
         auth.sessions.logins.lock().insert(&session);
         return Ok(secret);
     }
-    let ack = submit_change_as(&auth.control, &caller.author(), ControlCommandV1::StartSession(session)).await?;
+    let ack = send_change(&auth.control, &caller.author(), ControlCommandV1::StartSession(session)).await?;
     await_revision(&auth.control, ack.revision).await;
     Ok(secret)
 }
@@ -101,7 +101,7 @@ async fn commit_logout(auth: &Auth, session: &SessionV1) {
     let author = Author { credential: session.credential.clone(), is_cluster_wide: session.tenant.is_empty() };
     loop {
         let command = ControlCommandV1::EndSession(session.id.clone());
-        match submit_change_as(&auth.control, &author, command).await {
+        match send_change(&auth.control, &author, command).await {
             Ok(ack) if !ack.is_pending() => return,
             _ => auth.env.clock.sleep(RETRY_INTERVAL).await,
         }

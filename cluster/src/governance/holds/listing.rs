@@ -34,7 +34,7 @@ use crate::governance::holds::messages::{
 };
 use crate::governance::holds::offenders;
 use crate::governance::holds::scope_check::suggest_names;
-use crate::replicas::control_sync::change::submit_change_as;
+use crate::replicas::control_sync::change::{send_change, wait_while_pending};
 use crate::replicas::control_sync::messages::PendingAcksRequestV1;
 use crate::replicas::leaders::{check_handoffs_known, confirmed_local_leader, read_leader, read_owners};
 use crate::runtime::rpc::REQUEST_TIMEOUT;
@@ -337,20 +337,25 @@ pub async fn lift_all(
     by: &Author,
     spec: &HoldSpec,
 ) -> Result<(ControlAck, Option<String>), Problem> {
-    let lift = || submit_change_as(&holds.control, by, ControlCommandV1::LiftHold(spec.clone()));
+    let lift = || send_change(&holds.control, by, ControlCommandV1::LiftHold(spec.clone()));
     let mut ack = lift().await?;
+    let mut warning = None;
     for _ in 0..HOLDS_MAX {
         match lift().await {
             Ok(next) if next.unchanged => break,
             Ok(next) => ack = next,
             Err(problem) if problem.code == Code::NotHeld => break,
             // The scope has another hold, which this request is not permitted to lift.
-            Err(problem) if problem.code == Code::Forbidden => return Ok((ack, Some(problem.detail))),
+            Err(problem) if problem.code == Code::Forbidden => {
+                warning = Some(problem.detail);
+                break;
+            }
             Err(problem) if problem.code == Code::InvalidChange => break,
             Err(problem) => return Err(problem),
         }
     }
-    Ok((ack, None))
+    // Partitions apply changes in order, so the last acknowledgement covers all lifted holds.
+    Ok((wait_while_pending(&holds.control, ack).await, warning))
 }
 
 /// Extends a `not-held` error with the names of similar scopes that do have a hold.

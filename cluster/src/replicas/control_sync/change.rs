@@ -21,9 +21,10 @@ use nethical_protocol::control::caller::{Caller, forbidden};
 use nethical_protocol::control::{AckState, Author, ControlAck, EraseSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, NodeId};
-use nethical_protocol::limits::{ENTRY_BYTES_MAX, HOLDS_PAGE_MAX};
+use nethical_protocol::limits::{ENTRY_BYTES_MAX, HOLDS_PAGE_MAX, REVOCATION_BOUND_MS};
 use nethical_protocol::probe;
 use nethical_protocol::settings::retention::{LegalHoldSpec, LegalScope};
+use nethical_protocol::sometimes;
 use nethical_protocol::topology::{Change, Topology};
 
 use crate::control::state::compile_cache::BundleOwner;
@@ -48,9 +49,12 @@ use crate::runtime::cbor::encoded_bytes;
 use crate::runtime::message::Message;
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT, RpcRequest};
 
-/// Maximum time to wait for all partitions to apply a change before reporting the change as
-/// pending.
+/// Maximum time for which the control group's leader waits for all partitions to apply a change, before it
+/// reports the change as pending.
 const ACK_TIMEOUT: Duration = Duration::from_secs(3);
+/// How much longer an administrator's request waits for a pending change. In total, this covers the
+/// default revocation bound and an election, so that a node that has just failed only delays the response.
+const PENDING_TIMEOUT: Duration = Duration::from_millis(REVOCATION_BOUND_MS + 2_000);
 /// How often a pending change is checked if this node receives no progress reports.
 const ACK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -364,12 +368,43 @@ pub async fn submit_change(
     client: &Arc<ControlClient>,
     change: impl Into<ControlChangeV1>,
 ) -> Result<ControlAck, Problem> {
-    submit_change_as(client, &Author::cluster(), change).await
+    send_change(client, &Author::cluster(), change).await
 }
 
-/// Submits a change to the leader of the control group on behalf of `author`. Retries while no
-/// leader is found, but not after `outcome-unknown`.
+/// Submits an administrator's change: calls [`send_change`] and then [`wait_while_pending`].
 pub async fn submit_change_as(
+    client: &Arc<ControlClient>,
+    author: &Author,
+    change: impl Into<ControlChangeV1>,
+) -> Result<ControlAck, Problem> {
+    let ack = send_change(client, author, change).await?;
+    Ok(wait_while_pending(client, ack).await)
+}
+
+/// Waits up to [`PENDING_TIMEOUT`] for a pending change, and returns its final state. An administrator
+/// cannot do that by repeating the request, because a repetition may create a second key, for example.
+pub async fn wait_while_pending(client: &Arc<ControlClient>, mut ack: ControlAck) -> ControlAck {
+    let clock = &client.env.clock;
+    let deadline = clock.now() + PENDING_TIMEOUT;
+    let request = PendingAcksRequestV1 { revisions: vec![ack.revision.0] };
+    while ack.is_pending() && clock.now() < deadline {
+        clock.sleep(ACK_POLL_INTERVAL).await;
+        let response = read_leader(&client.replicas, GroupId::CONTROL, &request, CALL_TIMEOUT).await;
+        let Some(pending) = response.ok().and_then(|mut results| results.pop()) else { continue };
+
+        ack.awaiting.retain(|partition| pending.partitions.contains(partition));
+        ack.awaiting_nodes.retain(|node| pending.nodes.contains(node));
+        if ack.awaiting.is_empty() && ack.awaiting_nodes.is_empty() {
+            sometimes!(true, "a pending change was acknowledged before its response");
+            ack.state = AckState::Acknowledged;
+        }
+    }
+    ack
+}
+
+/// Sends a change to the leader of the control group on behalf of `author`. Retries while no
+/// leader is found, but not after `outcome-unknown`.
+pub async fn send_change(
     client: &Arc<ControlClient>,
     author: &Author,
     change: impl Into<ControlChangeV1>,
