@@ -118,6 +118,9 @@ async fn create(call: Call) -> HandlerResult {
     }
 
     let secret = call.api.service.start_session(&caller).await?;
+    // If an outage has just ended, a credential that was only last known may have got a full session.
+    authentication::identify_for_login(&call.server, &credential).await?;
+
     let cookie = call.server.cookies.set(SESSION, secret, &call.headers);
     Ok(Reply::json(&WhoAmI::from(&caller))?.header("set-cookie", &cookie))
 }
