@@ -272,6 +272,12 @@ impl Problem {
         self
     }
 
+    /// Adapts an error for a request that has already had some effect. A retryable error would tell the
+    /// client that it had none, so it becomes `outcome-unknown`.
+    pub fn after_effect(self) -> Self {
+        if self.code.class() == Class::Retry { Self::new(Code::OutcomeUnknown, self.detail) } else { self }
+    }
+
     /// Sets the time to wait before retrying, in milliseconds.
     pub fn retry_after_ms(mut self, wait_ms: u64) -> Self {
         self.retry_after_ms = Some(wait_ms);

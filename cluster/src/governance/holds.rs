@@ -150,8 +150,11 @@ async fn lift_through_control_group(holds: &Arc<Holds>, caller: &Caller, spec: &
         Ok(_) => approvals_needed_for(holds, spec) == 0,
         Err(problem) => problem.code == Code::NotHeld,
     };
-    let release_ack =
-        if should_release { offenders::release(holds, &caller.author(), &spec.scope).await? } else { None };
+    let mut release_ack = None;
+    if should_release {
+        let released = offenders::release(holds, &caller.author(), &spec.scope).await;
+        release_ack = if manual.is_ok() { released.map_err(Problem::after_effect)? } else { released? };
+    }
 
     let (ack, warning) = match release_ack {
         Some(ack) => (ack, manual.ok().and_then(|(_, warning)| warning)),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use nethical_env::timeout;
+use nethical_env::{TransportError, timeout};
 use nethical_ledger::ledger::Ledger;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
@@ -43,6 +43,8 @@ const UNRESPONSIVE_AFTER_MIN: Duration = Duration::from_millis(1_500);
 enum CallKind {
     /// The call gives up once the group is leaderless.
     Read,
+    /// The call has no effect, but waits for a leader until its timeout.
+    Query,
     /// The call keeps trying, because its outcome would otherwise be unknown.
     Write,
 }
@@ -206,7 +208,8 @@ pub(crate) async fn confirmed_control_leader(replicas: &LocalReplicas) -> Result
 ///
 /// # Errors
 /// - The error that the leader returned.
-/// - `no-quorum` if no leader responded in time. The request may still have been processed.
+/// - `no-quorum` if no leader received the request in time.
+/// - `outcome-unknown` if a leader may have received it, but did not respond in time.
 /// - `partition-lost` if the partition is lost.
 /// - `residency-redirect` if the request involves data that must stay in certain regions, and this
 ///   node is in another region.
@@ -219,7 +222,17 @@ pub async fn call_leader<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     call_leader_with(replicas, || Ok(group), request, max_wait, CallKind::Write).await
 }
 
-/// Like [`call_leader`], but for a read. It fails with `no-quorum` as soon as the group's quorum is
+/// Like [`call_leader`], but for a request that has no effect, so its outcome is never unknown.
+pub async fn query_leader<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
+    replicas: &Arc<LocalReplicas>,
+    group: GroupId,
+    request: &Q,
+    max_wait: Duration,
+) -> Result<T, Problem> {
+    call_leader_with(replicas, || Ok(group), request, max_wait, CallKind::Query).await
+}
+
+/// Like [`query_leader`], but gives up early. It fails with `no-quorum` as soon as the group's quorum is
 /// unreachable or no leader has been found for two seconds, so `max_wait` applies only to a slow
 /// leader. A failure implies nothing about the group's data: callers must report it or try again.
 pub async fn read_leader<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
@@ -266,15 +279,32 @@ pub async fn call_owner<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     call_leader_with(replicas, || group_of_agent(replicas, tenant, agent), request, max_wait, CallKind::Write).await
 }
 
-/// The retry loop behind [`call_leader`], [`call_owner`] and their variants for reads. It calls
-/// `resolve_group` again after every failed attempt, so that the request follows an agent that
-/// moves to another partition.
+/// The implementation of [`call_leader`], [`call_owner`] and their variants for reads.
 async fn call_leader_with<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     replicas: &Arc<LocalReplicas>,
     resolve_group: impl Fn() -> Result<GroupId, Problem>,
     request: &Q,
     max_wait: Duration,
     kind: CallKind,
+) -> Result<T, Problem> {
+    let mut was_response_lost = false;
+    match retry_call(replicas, resolve_group, request, max_wait, kind, &mut was_response_lost).await {
+        // Clients repeat a request after a retryable error, so such an error must mean that no attempt had an effect.
+        Err(problem) if kind == CallKind::Write && was_response_lost => Err(problem.after_effect()),
+        result => result,
+    }
+}
+
+/// Sends a request until a leader responds, and sets `was_response_lost` if an unanswered attempt may have
+/// been received. Calls `resolve_group` again after every failed attempt, so that the request follows an
+/// agent that moves to another partition.
+async fn retry_call<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
+    replicas: &Arc<LocalReplicas>,
+    resolve_group: impl Fn() -> Result<GroupId, Problem>,
+    request: &Q,
+    max_wait: Duration,
+    kind: CallKind,
+    was_response_lost: &mut bool,
 ) -> Result<T, Problem> {
     let clock = &replicas.env.clock;
     let local_node = replicas.options.node;
@@ -295,11 +325,19 @@ async fn call_leader_with<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
         let started_at = clock.now();
         let known_leader = hint.take().or_else(|| replicas.known_leader(group));
         let target = known_leader.or_else(|| next_holder(replicas, group, &mut round_robin)).unwrap_or(local_node);
-        let call = replicas.rpc.call_any(target, request, until.saturating_sub(clock.now()));
+        let call = attempt_call(replicas, target, request, until.saturating_sub(clock.now()));
         let call = replicas.while_leading(group, target, call);
-        let response = match kind {
-            CallKind::Read => replicas.rpc.while_reachable(target, call).await.flatten().flatten(),
-            CallKind::Write => call.await.flatten(),
+        let attempt = match kind {
+            CallKind::Read => replicas.rpc.while_reachable(target, call).await.flatten(),
+            CallKind::Query | CallKind::Write => call.await,
+        };
+        let response = match attempt {
+            Some(Ok(response)) => response,
+            Some(Err(TransportError::NotSent { .. })) => None,
+            Some(Err(TransportError::Lost { .. })) | None => {
+                *was_response_lost = true;
+                None
+            }
         };
 
         if matches!(response, Some(Ok(_) | Err(LeaderError::Problem(_)))) {
@@ -318,7 +356,7 @@ async fn call_leader_with<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
             hint = hint.filter(|node| replicas.rpc.is_reachable(*node));
             failures += 1;
         }
-        if kind == CallKind::Write || !replicas.rpc.is_leaderless(group) {
+        if kind != CallKind::Read || !replicas.rpc.is_leaderless(group) {
             clock.sleep(RETRY_DELAY).await;
         } else if failures > replicas.topology.holders(group).len() {
             // Every read makes one round of attempts, so that it finds a newly elected leader.
@@ -334,6 +372,19 @@ async fn call_leader_with<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
         }
     }
     Err(no_leader_error(group))
+}
+
+/// Sends a request to `node`, which may be this node. Returns `Ok(None)` if no handler received it.
+async fn attempt_call<Q: RpcRequest>(
+    replicas: &LocalReplicas,
+    node: NodeId,
+    request: &Q,
+    max_wait: Duration,
+) -> Result<Option<Q::Response>, TransportError> {
+    if node == replicas.options.node {
+        return Ok(replicas.rpc.call_any(node, request, max_wait).await);
+    }
+    replicas.rpc.call(node, request, max_wait).await
 }
 
 /// Returns the next node with a replica of `group`, and advances `round_robin`. Unreachable

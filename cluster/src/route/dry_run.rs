@@ -25,7 +25,7 @@ use crate::decide::actor::command::{CommandBuilder, EvaluatedAction};
 use crate::decide::actor::leader_state::LeaderState;
 use crate::decide::apply::leaf;
 use crate::decide::reply::{NameSources, dry_run_of, explain_unpriced, missing_user_reason};
-use crate::replicas::leaders::{call_leader, confirmed_local_leader, wrong_partition_error};
+use crate::replicas::leaders::{confirmed_local_leader, query_leader, wrong_partition_error};
 use crate::route::forward_budget::share_exceeded_error;
 use crate::route::local::agent_capacity_error;
 use crate::route::messages::{DryRunRequestV1, DryRunResponseV1};
@@ -110,7 +110,7 @@ async fn query_group(
         let page =
             unanswered[..actions_per_message(unanswered)].iter().map(Arc::as_ref).cloned().collect::<Vec<Action>>();
         let request = DryRunRequestV1 { group: group.0, deadline_ms: remaining.as_millis() as u64, actions: page };
-        match call_leader(&router.replicas, group, &request, remaining).await {
+        match query_leader(&router.replicas, group, &request, remaining).await {
             Ok(answers) if answers.is_empty() => break,
             Ok(answers) => results.extend(answers.into_iter().map(|answer| answer.result)),
             Err(problem) => results.resize(actions.len(), Err(problem)),

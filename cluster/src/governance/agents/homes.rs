@@ -44,7 +44,7 @@ use crate::governance::agents::messages::{CheckHomesRequestV1, CheckHomesRespons
 use crate::governance::agents::names::{self, NameReader};
 use crate::replicas::control_sync::change::{await_revision, commit, submit_change_as};
 use crate::replicas::control_sync::messages::ControlChangeV1;
-use crate::replicas::leaders::{call_leader, confirmed_local_leader, local_control_leader};
+use crate::replicas::leaders::{confirmed_local_leader, local_control_leader, query_leader};
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 
 /// Interval between checks for pending rules.
@@ -149,7 +149,7 @@ async fn check_no_agent_moves(agents: &Agents, view: &ControlView, spec: &Tenant
     }
     let calls = topology.partitions_of_tenant(spec).into_iter().map(|group| async move {
         let request = CheckHomesRequestV1 { group, spec: spec.clone(), revision: view.revision() };
-        call_leader(&agents.replicas, group, &request, CHECK_TIMEOUT).await
+        query_leader(&agents.replicas, group, &request, CHECK_TIMEOUT).await
     });
     for response in join_all(calls).await {
         if let Some(conflict) = response? {

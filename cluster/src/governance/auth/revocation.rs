@@ -48,7 +48,7 @@ pub(super) async fn complete(
             commit_until_acknowledged(auth, caller, ControlCommandV1::RemoveItems(items)).await.map_err(|problem| {
                 let detail =
                     format!("the revocation is committed, but removing the changes failed: {}", problem.detail);
-                Problem { detail, ..problem }
+                Problem { detail, ..problem }.after_effect()
             })?;
         // This acknowledgement also covers the revocation, which has an earlier revision.
         ack = ControlAck { unchanged: ack.unchanged && removal.unchanged, ..removal };

@@ -351,7 +351,7 @@ pub async fn lift_all(
                 break;
             }
             Err(problem) if problem.code == Code::InvalidChange => break,
-            Err(problem) => return Err(problem),
+            Err(problem) => return Err(problem.after_effect()),
         }
     }
     // Partitions apply changes in order, so the last acknowledgement covers all lifted holds.

@@ -99,7 +99,7 @@ pub(super) async fn submit(quota: &Quota, mut request: ChargeRequestV1) -> Resul
     let call = &request.call;
     match call_owner(&quota.replicas, &call.tenant, &call.agent, &request, TIMEOUT).await {
         // One of the attempts may have been committed.
-        Err(problem) if problem.code == Code::NoQuorum => Err(Problem::new(
+        Err(problem) if matches!(problem.code, Code::NoQuorum | Code::OutcomeUnknown) => Err(Problem::new(
             Code::OutcomeUnknown,
             format!("{}; repeat the charge with the request id {}", problem.detail, call.request_id),
         )),

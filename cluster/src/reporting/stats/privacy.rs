@@ -36,7 +36,7 @@ use nethical_protocol::time::rfc3339;
 
 use crate::control::state::tools::canonical_id;
 use crate::control::state::view::Tenant;
-use crate::replicas::leaders::call_leader;
+use crate::replicas::leaders::query_leader;
 use crate::reporting::stats::Stats;
 use crate::reporting::stats::aggregates::{self, malformed};
 use crate::route::Decider;
@@ -249,7 +249,7 @@ async fn query_bounded_counts(
             per_agent_max,
         })
         .collect();
-    let calls = requests.iter().map(|request| call_leader(&stats.replicas, request.group, request, COUNT_TIMEOUT));
+    let calls = requests.iter().map(|request| query_leader(&stats.replicas, request.group, request, COUNT_TIMEOUT));
 
     let mut totals = vec![0u64; keys.len() + 1];
     for counts in join_all(calls).await {
