@@ -629,7 +629,7 @@ pub const SCENARIOS: &[Scenario] = &[
             "members.stall",
             "log.delay-purge",
             "the voters of a partition were changed",
-            "a learner was no longer ready for promotion",
+            "a purge outdated a learner's report",
         ],
         bounds: MOVE_BOUNDS,
         build: learner_falls_behind,

@@ -50,6 +50,7 @@ impl ReadyLearners {
         let is_matched = |replica: &u64| leader.matched.get(replica).is_some_and(|index| *index >= purged);
         let by_group = self.0.lock();
         let reports = by_group.get(&group).into_iter().flatten();
+        sometimes!(reports.clone().any(|(_, (_, applied))| *applied < purged), "a purge outdated a learner's report");
         let current = reports.filter(|(_, (term, applied))| *term == leader.term && *applied >= purged);
         current.map(|(replica, _)| *replica).filter(is_matched).collect()
     }

@@ -93,12 +93,9 @@ async fn reconcile(membership: &Arc<Membership>, group: &Group) -> Result<(), Fa
         if !voters.is_subset(&current_voters) {
             // Do not add a timeout that is shorter than `CHANGE_TIMEOUT`. The confirmation can be
             // queued behind a heartbeat, and then takes two round trips.
-            if group.confirm_leadership().await.is_err() {
-                sometimes!(true, "a deposed leader did not promote a learner");
-                return Ok(());
-            }
-            if desired_voters(&group.progress()).as_ref() != Some(&voters) {
-                sometimes!(true, "a learner was no longer ready for promotion");
+            let is_leader = group.confirm_leadership().await.is_ok();
+            sometimes!(!is_leader, "a deposed leader did not promote a learner");
+            if !is_leader || desired_voters(&group.progress()).as_ref() != Some(&voters) {
                 return Ok(());
             }
         }
