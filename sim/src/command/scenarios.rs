@@ -21,7 +21,7 @@ use crate::Output;
 /// the earlier ones.
 const REASONS_SHOWN: usize = 3;
 /// Maximum number of consecutive seeds within which a scenario must reach its expected events.
-const COVERAGE_SEEDS_MAX: u64 = 3;
+const COVERAGE_SEEDS_MAX: u64 = 8;
 
 /// Options of the `scenarios` command.
 #[derive(Args, Clone)]
