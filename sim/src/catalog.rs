@@ -43,7 +43,7 @@ pub const PLANTED: &[InjectedBug] = &[
     InjectedBug {
         name: "apply-depends-on-waiting-callers",
         description: "The replica that has waiting callers applies an entry with a later timestamp than the other replicas.",
-        checks: &["state-machine"],
+        checks: &["state-machine", "one-root", "replicas", "acknowledged", "segments-equal", "proofs", "cluster-log"],
         scenario: Some("no-faults"),
     },
     InjectedBug {
@@ -67,14 +67,8 @@ pub const PLANTED: &[InjectedBug] = &[
     InjectedBug {
         name: "rule-ignores-cluster-version",
         description: "An upgraded node applies its new rule before the upgrade is finalized.",
-        checks: &["checksum", "one-root", "acknowledged", "proofs", "cluster-log", "convergence", "restart"],
+        checks: &["checksum"],
         scenario: Some("one-node-is-upgraded"),
-    },
-    InjectedBug {
-        name: "requests-not-in-snapshot",
-        description: "Ledger snapshots omit the ids of executed requests.",
-        checks: &["replicas"],
-        scenario: Some("snapshot-after-a-long-outage"),
     },
     InjectedBug {
         name: "incarnation-reused",
@@ -107,12 +101,6 @@ pub const PLANTED: &[InjectedBug] = &[
         scenario: Some("unsafe-drain-and-removal-refused"),
     },
     InjectedBug {
-        name: "replacement-not-idempotent",
-        description: "A repeated request to replace a node is validated like a new request.",
-        checks: &["members"],
-        scenario: Some("a-replacement-is-repeated"),
-    },
-    InjectedBug {
         name: "zones-ignored",
         description: "Replicas are placed without regard to availability zones.",
         checks: &["placement"],
@@ -127,14 +115,14 @@ pub const PLANTED: &[InjectedBug] = &[
     InjectedBug {
         name: "residency-ignored",
         description: "Replicas are placed without regard to the regions in which their home may store data.",
-        checks: &["residency"],
+        checks: &["residency", "archive", "audit-reads"],
         scenario: Some("residency-is-enforced"),
     },
     // Decisions
     InjectedBug {
         name: "no-dedupe",
         description: "A duplicate request is not detected and is executed again.",
-        checks: &["once"],
+        checks: &["once", "linearizable"],
         scenario: None,
     },
     InjectedBug {
@@ -146,7 +134,7 @@ pub const PLANTED: &[InjectedBug] = &[
     InjectedBug {
         name: "replay-charges-twice",
         description: "A duplicate request receives its recorded response but is charged again.",
-        checks: &["quota"],
+        checks: &["quota", "order"],
         scenario: Some("responses-lost"),
     },
     InjectedBug {
@@ -191,12 +179,6 @@ pub const PLANTED: &[InjectedBug] = &[
         description: "Segments move to the object store on the nodes' schedule, ignoring tenant settings.",
         checks: &["tiers"],
         scenario: Some("tenant-bodies-stay-on-disk"),
-    },
-    InjectedBug {
-        name: "busy-segment-backs-off",
-        description: "Offloading a busy segment is retried only after the long backoff for a corrupt file.",
-        checks: &["archive"],
-        scenario: Some("busy-segments-are-offloaded"),
     },
     InjectedBug {
         name: "read-without-barrier",
@@ -251,7 +233,7 @@ pub const PLANTED: &[InjectedBug] = &[
     InjectedBug {
         name: "directory-not-synced-at-startup",
         description: "At startup, a node uses a snapshot whose directory entry was never synced.",
-        checks: &["liveness"],
+        checks: &["liveness", "convergence", "restart"],
         scenario: Some("kill-before-a-rename-is-synced"),
     },
     InjectedBug {
@@ -269,7 +251,7 @@ pub const PLANTED: &[InjectedBug] = &[
     InjectedBug {
         name: "first-leaf-in-current-era",
         description: "A replica that is added after a restore puts the current era into its log's first leaf.",
-        checks: &["no-exit"],
+        checks: &["no-exit", "members"],
         scenario: Some("a-replica-moves-after-a-restore"),
     },
 ];

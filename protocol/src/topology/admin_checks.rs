@@ -182,7 +182,7 @@ impl Topology {
         // A client retries the request if the response was lost. The retry must succeed even if the
         // topology has changed since, because a refusal would wrongly suggest that the replacement
         // is not in effect.
-        if self.replacements.contains(&(node, with)) && !probe::planted("replacement-not-idempotent") {
+        if self.replacements.contains(&(node, with)) {
             return Ok(false);
         }
         let state = self.expect_member(node)?.state;

@@ -47,7 +47,7 @@ pub const SCENARIOS: &[Scenario] = &[
         description: "Segments become due for the object store while one node is still moving them to the warm tier, \
                and must be offloaded soon afterwards.",
         expected: Expected::Pass,
-        expected_events: &[MOVED],
+        expected_events: &[MOVED, "a segment was busy when it was due to be offloaded"],
         bounds: RELAXED_BOUNDS,
         build: |seed| {
             // At this interval, the backoff after a failure is longer than the `archive` check waits.

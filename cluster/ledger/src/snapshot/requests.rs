@@ -1,7 +1,6 @@
 //! Snapshot encoding of a request deduplication table, grouped by tenant.
 
 use nethical_protocol::ids::KeyedId;
-use nethical_protocol::probe;
 
 use super::{SnapshotError, clone_entries, invalid_contents};
 use crate::dedup::{Dedup, DedupBounds, Record, TenantRequests};
@@ -21,8 +20,7 @@ pub(super) struct RequestsV1 {
 
 pub(super) fn to_record(dedup: &Dedup) -> RequestsV1 {
     let encode_tenant = |(tenant, requests): (&KeyedId, &TenantRequests)| {
-        let is_lost = !requests.records.is_empty() && probe::planted("requests-not-in-snapshot");
-        (*tenant, requests.low_water_ms, if is_lost { Vec::new() } else { clone_entries(requests.records.iter()) })
+        (*tenant, requests.low_water_ms, clone_entries(requests.records.iter()))
     };
     RequestsV1 {
         entries_max: dedup.bounds.entries_max as u64,

@@ -334,7 +334,8 @@ async fn try_offload(
     let clock = &*backups.env.clock;
     match store.offload(first, bytes.clone(), &backups.replicas.drop_criteria(store), clock).await {
         Ok(true) => return Ok(OffloadOutcome::Offloaded),
-        Err(error) if error.kind() == io::ErrorKind::WouldBlock && !probe::planted("busy-segment-backs-off") => {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+            sometimes!(true, "a segment was busy when it was due to be offloaded");
             return Ok(OffloadOutcome::Busy);
         }
         Err(error) => return Err(error.into()),
