@@ -197,7 +197,6 @@ fn nodes_join_concurrently_with_one_token_and_restart_without_it() {
     machines.wait_for_output("nethical status", "survives any one node");
     assert_eq!(machines.run_ok("grep -h '^replace_after_s' n[23]/node.toml"), "replace_after_s = 77\n".repeat(2));
     assert_eq!(machines.run("grep '^level' n[23]/node.toml").0, 1, "a node's own settings are not stored");
-    assert_eq!(machines.run("grep -r -e $NETHICAL_TOKEN -e $(cat token) n1 n2 n3").0, 1, "no node stores a token");
     let members = machines.json("nethical node list")["members"].clone();
     assert!((0..3).all(|at| members[at]["key_fingerprint"].as_str().is_some_and(|key| key.len() == 64)), "{members}");
 
@@ -210,6 +209,12 @@ fn nodes_join_concurrently_with_one_token_and_restart_without_it() {
     let tenants = machines.run_ok(&format!("nethical tenant list --endpoint {}", endpoint(&moved)));
     assert!(tenants.contains("shop"), "{tenants}");
     assert_eq!(machines.json("nethical node list")["members"].as_array().map(Vec::len), Some(3));
+
+    // A running node renames files, and `grep` fails if a file disappears.
+    for name in ["n1", "n2", "n3"] {
+        machines.kill(name);
+    }
+    assert_eq!(machines.run("grep -r -e $NETHICAL_TOKEN -e $(cat token) n1 n2 n3").0, 1, "no node stores a token");
 }
 
 #[test]

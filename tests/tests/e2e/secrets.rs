@@ -27,7 +27,6 @@ fn curl(arguments: &str) -> String {
 fn a_rotated_admin_token_is_rejected_after_a_restart_and_during_an_outage() {
     let mut machines = Machines::for_nodes(3);
     let urls = start(&mut machines, 3);
-    assert_eq!(machines.run("grep -r \"$NETHICAL_TOKEN\" zoo/node-*").0, 1, "no node stores the token");
     machines.run_ok("nethical key create ann --role cluster-admin >ann");
 
     machines.run_ok("nethical key rotate admin-token --token $(cat ann) >new");
@@ -38,6 +37,7 @@ fn a_rotated_admin_token_is_rejected_after_a_restart_and_during_an_outage() {
     }
 
     machines.kill("zoo");
+    assert_eq!(machines.run("grep -r \"$NETHICAL_TOKEN\" zoo/node-*").0, 1, "no node stores the token");
     machines.start("zoo", &[1]);
     wait_for("node 1 to accept the new token", || {
         let (_, printed) = machines.run(&status(&urls[0], "new"));
