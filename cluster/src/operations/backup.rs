@@ -15,7 +15,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use nethical_env::Env;
-use nethical_protocol::api::{ConfirmDisks, Confirmed, GetBackup};
+use nethical_protocol::api::{ConfirmDisks, GetBackup};
 
 use crate::audit::storage::AuditStorage;
 use crate::decide::keys::EncryptionKeys;
@@ -101,9 +101,7 @@ pub fn register(backups: &Arc<Backups>, handlers: &mut Handlers) {
     handlers
         .for_feature(backups)
         .on(async |backups, _, GetBackup { query }| Ok(status::cluster_status(&backups, query.wait).await))
-        .on(async |backups, _, ConfirmDisks {}| {
-            Ok(Confirmed { partitions: rollback_check::confirm_disks(&backups).await? })
-        });
+        .on(async |backups, _, ConfirmDisks {}| rollback_check::confirm_disks(&backups).await);
 }
 
 /// Runs the backup work that every node does whether or not it leads a Raft group. Runs until the

@@ -6,12 +6,13 @@ pub(crate) mod upgrade;
 use clap::Subcommand;
 
 use nethical_protocol::api::{
-    BlockAddresses, BlockSpec, ConfirmClock, ConfirmDisks, ListBlockedAddresses, NetworkQuery, UnblockAddresses,
+    BlockAddresses, BlockSpec, ConfirmClock, ConfirmDisks, Confirmed, ListBlockedAddresses, NetworkQuery,
+    UnblockAddresses,
 };
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::node::{home, partition};
-use crate::output::{Format, format_ids, report_ack};
+use crate::output::{Exit, Format, exit_error, format_ids, report_ack};
 use crate::time_args;
 
 /// The subcommands of `nethical cluster`.
@@ -115,15 +116,23 @@ async fn confirm(command: ConfirmCommand, format: Format) -> anyhow::Result<()> 
         ConfirmCommand::Disks(endpoint) => endpoint.call(ConfirmDisks {}).await?,
         ConfirmCommand::Clock(endpoint) => endpoint.call(ConfirmClock {}).await?,
     };
-    let text = match confirmed.partitions.as_slice() {
-        [] => "no partition was waiting for this confirmation; nothing has changed".to_owned(),
-        partitions => format!(
-            "these partitions were waiting for the confirmation and are resuming: \
-            {}",
-            format_ids(partitions)
-        ),
-    };
-    format.line(&confirmed, &text)
+    format.line(&confirmed, &describe_confirmation(&confirmed)?)
+}
+
+/// Describes the effect of a confirmation. Fails if it had none, but did not reach every node.
+fn describe_confirmation(Confirmed { partitions, missing_nodes }: &Confirmed) -> anyhow::Result<String> {
+    let resumed =
+        format!("these partitions were waiting for the confirmation and are resuming: {}", format_ids(partitions));
+    let missed = format!(
+        "these nodes did not respond, and may still be waiting for the confirmation: {}; run `nethical status`",
+        format_ids(missing_nodes)
+    );
+    match (partitions.is_empty(), missing_nodes.is_empty()) {
+        (true, true) => Ok("no partition was waiting for this confirmation; nothing has changed".to_owned()),
+        (true, false) => Err(exit_error(Exit::Unhealthy, missed)),
+        (false, true) => Ok(resumed),
+        (false, false) => Ok(format!("{resumed}\n{missed}")),
+    }
 }
 
 async fn block(command: BlockCommand, format: Format) -> anyhow::Result<()> {
@@ -148,5 +157,24 @@ async fn block(command: BlockCommand, format: Format) -> anyhow::Result<()> {
                 .map(|entry| row![entry.network, time_args::format_time(entry.since_ns), entry.by, entry.reason]);
             format.list(&entries, &["NETWORK", "SINCE", "BY", "REASON"], rows, "no network is blocked")
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_protocol::ids::GroupId;
+
+    use super::*;
+    use crate::output::exit_code;
+
+    #[test]
+    fn a_confirmation_names_the_nodes_that_it_did_not_reach() {
+        let mut confirmed = Confirmed { partitions: Vec::new(), missing_nodes: vec![3] };
+        let error = describe_confirmation(&confirmed).expect_err("node 3 may be waiting");
+        assert_eq!(exit_code(&error), Exit::Unhealthy as u8);
+
+        confirmed.partitions.push(GroupId(1));
+        let text = describe_confirmation(&confirmed).expect("partition 1 resumes");
+        assert!(text.contains("resuming: 1") && text.contains("confirmation: 3"), "{text}");
     }
 }

@@ -90,4 +90,6 @@ pub struct PartitionBackup {
 pub struct Confirmed {
     /// The partitions that were waiting for the confirmation.
     pub partitions: Vec<GroupId>,
+    /// The nodes that did not respond. They may still be waiting for the confirmation.
+    pub missing_nodes: Vec<u64>,
 }

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nethical_env::timeout;
+use nethical_protocol::api::Confirmed;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::{probe, sometimes};
@@ -98,7 +99,7 @@ async fn await_other_groups(context: &BackupContext<'_>) -> Option<String> {
     let clock = &context.backups.env.clock;
     let deadline = clock.now() + OTHER_GROUPS_WAIT_MAX;
     while backups.replicas.backup.require_backup_checked(context.group.id()).is_err() && clock.now() < deadline {
-        let responses = gather_checks(backups, false).await;
+        let responses = gather_checks(backups).await;
         if let Some((_, reason)) = responses.values().flat_map(|response| &response.refused).next() {
             return Some(reason.clone());
         }
@@ -256,7 +257,7 @@ pub(super) async fn adopt_peer_checks(backups: &Arc<Backups>) {
     if undecided.is_empty() {
         return;
     }
-    let responses = gather_checks(backups, false).await;
+    let responses = gather_checks(backups).await;
     for group in undecided {
         let holders = backups.topology.other_replica_nodes(group);
         let holder_responses = || holders.iter().filter_map(|node| responses.get(&node.0));
@@ -269,10 +270,9 @@ pub(super) async fn adopt_peer_checks(backups: &Arc<Backups>) {
     }
 }
 
-/// Returns the check results of all nodes that respond, by node id. `is_confirmed` passes on an
-/// operator's confirmation that the disks were not rolled back.
-async fn gather_checks(backups: &Backups, is_confirmed: bool) -> BTreeMap<u64, BackupChecksResponseV1> {
-    let request = BackupChecksRequestV1 { is_confirmed, uptime_ms: backups.uptime().as_millis() as u64 };
+/// Returns the check results of all nodes that respond, by node id.
+async fn gather_checks(backups: &Backups) -> BTreeMap<u64, BackupChecksResponseV1> {
+    let request = BackupChecksRequestV1 { is_confirmed: false, uptime_ms: backups.uptime().as_millis() as u64 };
     backups.rpc.gather(&request, TIMEOUT).await.0
 }
 
@@ -316,13 +316,13 @@ impl BackupChecksRequestV1 {
 /// # Errors
 /// Returns `invalid-change` if a replica has failed the check, for example because its data
 /// directory is older than the backup. An operator cannot override that result.
-pub(super) async fn confirm_disks(backups: &Backups) -> Result<Vec<GroupId>, Problem> {
-    if let Some((_, reason)) =
-        gather_checks(backups, false).await.into_values().flat_map(|response| response.refused).next()
-    {
+pub(super) async fn confirm_disks(backups: &Backups) -> Result<Confirmed, Problem> {
+    if let Some((_, reason)) = gather_checks(backups).await.into_values().flat_map(|response| response.refused).next() {
         return Err(Problem::new(Code::InvalidChange, reason));
     }
-    let confirmed: BTreeSet<GroupId> =
-        gather_checks(backups, true).await.into_values().flat_map(|response| response.confirmed).collect();
-    Ok(confirmed.into_iter().collect())
+
+    let request = BackupChecksRequestV1 { is_confirmed: true, uptime_ms: backups.uptime().as_millis() as u64 };
+    let (responses, missing_nodes) = backups.rpc.gather(&request, TIMEOUT).await;
+    let partitions: BTreeSet<GroupId> = responses.into_values().flat_map(|response| response.confirmed).collect();
+    Ok(Confirmed { partitions: partitions.into_iter().collect(), missing_nodes })
 }

@@ -183,9 +183,9 @@ impl Membership {
 /// Notifies all nodes that an operator has confirmed this node's clock.
 pub(super) async fn confirm_clock(membership: &Membership) -> Confirmed {
     let request = ConfirmClockRequestV1 { wall_ns: membership.env.clock.wall_ns() };
-    let (responses, _) = membership.rpc.gather(&request, PROBE_INTERVAL).await;
+    let (responses, missing_nodes) = membership.rpc.gather(&request, PROBE_INTERVAL).await;
     let partitions: BTreeSet<GroupId> = responses.into_values().flat_map(|response| response.partitions).collect();
-    Confirmed { partitions: partitions.into_iter().collect() }
+    Confirmed { partitions: partitions.into_iter().collect(), missing_nodes }
 }
 
 impl ConfirmClockRequestV1 {
