@@ -1,5 +1,7 @@
 //! `nethical backup status`: shows how current the backup of each partition is.
 
+use std::time::{Duration, Instant};
+
 use clap::Args;
 
 use nethical_protocol::api::{BackupQuery, BackupStatus, GetBackup, PartitionBackup};
@@ -7,11 +9,12 @@ use nethical_protocol::time::rfc3339;
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::connect::outages;
+use crate::node::POLL_INTERVAL;
 use crate::output::{self, Exit, Format, exit_error, or_dash};
 
-/// How often `--wait` repeats its request. A leader that is replaced during the wait cannot finish
+/// For how long `--wait` repeats its request. A leader that is replaced during the wait cannot finish
 /// the backup, so the request must be sent to its successor.
-const WAIT_RETRIES_MAX: usize = 3;
+const WAIT_PERIOD: Duration = Duration::from_secs(20);
 
 /// See `nethical backup status --help`.
 #[derive(Debug, Args)]
@@ -28,11 +31,10 @@ pub struct StatusArgs {
 
 /// Runs the command.
 pub async fn status(StatusArgs { wait, endpoint }: StatusArgs, format: Format) -> anyhow::Result<()> {
+    let deadline = Instant::now() + WAIT_PERIOD;
     let mut status = endpoint.call(GetBackup { query: BackupQuery { wait } }).await?;
-    for _ in 0..WAIT_RETRIES_MAX {
-        if !(wait && is_only_behind(&status)) {
-            break;
-        }
+    while wait && may_catch_up(&status) && Instant::now() < deadline {
+        tokio::time::sleep(POLL_INTERVAL).await;
         status = endpoint.call(GetBackup { query: BackupQuery { wait } }).await?;
     }
 
@@ -55,9 +57,11 @@ pub async fn status(StatusArgs { wait, endpoint }: StatusArgs, format: Format) -
     }
 }
 
-/// Returns `true` if the backup is incomplete, although no partition reports a failure.
-fn is_only_behind(status: &BackupStatus) -> bool {
-    status.url.is_some() && !status.ok && status.partitions.iter().all(|backup| backup.problem.is_none())
+/// Returns `true` if the backup is incomplete, although no leader reports a failure. A partition without
+/// a leader may be electing one.
+fn may_catch_up(status: &BackupStatus) -> bool {
+    let has_failed = |backup: &PartitionBackup| backup.leader.is_some() && backup.problem.is_some();
+    status.url.is_some() && !status.ok && !status.partitions.iter().any(has_failed)
 }
 
 /// Returns what is wrong with a partition's backup, if anything. Lagging behind is normal, so it
@@ -91,4 +95,21 @@ fn print(status: &BackupStatus, url: &str, has_waited: bool) -> anyhow::Result<(
         row![backup.partition, or_dash(backup.leader), backup.entries, until, state]
     });
     output::print_rows(&["PARTITION", "LEADER", "ENTRIES", "COMPLETE UNTIL", "STATE"], rows, "")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_outlasts_an_election_but_not_a_failing_backup() {
+        let status = |leader| BackupStatus {
+            url: Some("file:///backup".to_owned()),
+            partitions: vec![PartitionBackup { leader, problem: Some("failed".to_owned()), ..Default::default() }],
+            ..BackupStatus::default()
+        };
+
+        assert!(may_catch_up(&status(None)));
+        assert!(!may_catch_up(&status(Some(1))));
+    }
 }
