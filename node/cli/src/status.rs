@@ -159,16 +159,23 @@ async fn wait_until_started(endpoint: &EndpointArgs, deadline: Instant) -> anyho
 }
 
 /// Tries the endpoints in order until one responds. Returns a client for that endpoint and the
-/// status it reported.
+/// status it reported. If only nodes that are starting respond, waits for the first of them.
 async fn fetch_status(endpoint: &EndpointArgs) -> anyhow::Result<(AdminClient, ClusterStatus)> {
     let mut failures = Vec::new();
+    let mut starting = Vec::new();
     for server in endpoint.clients()? {
         let response = request_status(&server).await;
         match response {
             Ok((200, text)) => return Ok((server, http::parse_json(&text)?)),
+            Ok((503, _)) => starting.push(server),
             Ok((status, text)) => return Err(http::response_error(status, &text)),
             Err(error) => failures.push((server.address(), http::describe_transport_error(&error))),
         }
+    }
+
+    if let Some(server) = starting.into_iter().next() {
+        let status = server.call(GetStatus {}).await?;
+        return Ok((server, status));
     }
     Err(exit_error(Exit::Failed, no_response_message(&failures)))
 }
@@ -291,7 +298,43 @@ fn print_partitions(status: &ClusterStatus) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use hyper::StatusCode;
+
+    use nethical_protocol::error::{Code, Problem};
+
     use super::*;
+    use crate::serve::{respond, serve};
+
+    /// Starts a fake node that responds to its first `failures` requests with `not-ready`, and returns its address.
+    async fn starting_node(failures: usize) -> String {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("an address").to_string();
+        let requests = Arc::new(AtomicUsize::new(0));
+        tokio::spawn(serve::<(), _>(listener, 1, move |_| {
+            let is_starting = requests.fetch_add(1, Ordering::SeqCst) < failures;
+            async move {
+                if is_starting {
+                    let problem = serde_json::json!(Problem::new(Code::NotReady, "starting").retry_after_ms(1));
+                    return respond(StatusCode::SERVICE_UNAVAILABLE, "application/problem+json", problem.to_string());
+                }
+                respond(StatusCode::OK, "application/json", serde_json::json!(ClusterStatus::default()).to_string())
+            }
+        }));
+        address
+    }
+
+    #[tokio::test]
+    async fn a_starting_node_is_skipped_if_another_responds_and_is_waited_for_otherwise() {
+        let endpoint = |list: String| EndpointArgs::from_flags(Some(list), Some("token".to_owned()));
+        let (starting, running) = (starting_node(usize::MAX).await, starting_node(0).await);
+        let (server, _) = fetch_status(&endpoint(format!("{starting},{running}"))).await.expect("a status");
+        assert_eq!(server.address(), running);
+
+        fetch_status(&endpoint(starting_node(3).await)).await.expect("a status");
+    }
 
     #[test]
     fn homes_have_lines_of_their_own_if_they_differ_or_have_a_residency() {
