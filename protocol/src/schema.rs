@@ -51,7 +51,6 @@ words! {
         SybilProbing, CoordinatedAttack, DistributedReconnaissance, LockstepAgents, PayloadEntropyShift,
         HookBypassed, Tampering
     }
-    BodyState { Erased, Expired, Unavailable, Corrupt }
     EntryKind {
         Decision, Control, HoldPlaced, HoldLifted, EraOpened, ReservationEnded, ApprovalDecided, DenialsRepeated,
         SubjectsErased, Notice, Charge, TargetsChanged

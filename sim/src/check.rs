@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
+use nethical_protocol::api::BodyState;
 use nethical_protocol::control::RevisionedUpdate;
 use nethical_protocol::ids::{DecisionId, GroupId, NodeId};
 
@@ -47,7 +48,7 @@ pub struct AuditEntry {
     /// The request id and the decision, if the record is a decision.
     pub decision: Option<(String, DecisionResponse)>,
     /// The reason why the API did not return the record's body, or `None` if it did.
-    pub body_state: Option<String>,
+    pub body_state: Option<BodyState>,
 }
 
 /// One node's replica of an audit log.

@@ -141,7 +141,10 @@ fn hold_row(hold: &ActiveHoldView) -> [String; 7] {
         hold.since_ns.map_or_else(unknown, format_time),
         hold.until_ns.map_or_else(|| "never".to_owned(), format_time),
         if hold.automatic { "a rule".to_owned() } else { hold.by.clone() },
-        hold.body_state.as_ref().map_or_else(|| hold.reason.clone(), |state| format!("({state}) {}", hold.reason)),
+        match hold.body_state {
+            Some(state) => format!("({}) {}", state.as_str(), hold.reason),
+            None => hold.reason.clone(),
+        },
         enforced
     ]
 }

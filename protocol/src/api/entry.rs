@@ -226,11 +226,24 @@ pub struct EntryView {
     /// The reason why the body is missing: `erased`, `expired`, `corrupt`, or temporarily `unavailable`.
     /// Absent if the body is included or the entry has no body. The `entries` of a page are never
     /// `unavailable`.
-    #[schema(value_type = Option<schema::BodyState>)]
-    pub body_state: Option<String>,
+    pub body_state: Option<BodyState>,
     /// A summary of the entry, including details from the decision that it refers to.
     #[serde(default)]
     pub details: EntryDetails,
+}
+
+string_enum! {
+    /// The reason why the body of an audit record cannot be read.
+    pub enum BodyState {
+        /// The data of the agent or person that the body concerns was erased.
+        Erased = "erased",
+        /// The tenant's retention period for the body has ended.
+        Expired = "expired",
+        /// The body cannot be decrypted at the moment, but a retry may succeed.
+        Unavailable = "unavailable",
+        /// The stored body or its key is damaged.
+        Corrupt = "corrupt",
+    }
 }
 
 /// A summary of an audit entry. Names are absent if the body that contains them cannot be read.

@@ -5,13 +5,12 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
-use super::{RemoteHome, TenantScope};
+use super::{BodyState, RemoteHome, TenantScope};
 use crate::control::caller::{Caller, Permission};
 use crate::control::{ControlAck, HoldScope, HoldSpec};
 use crate::error::Problem;
 use crate::ids::DecisionId;
 use crate::is_default;
-use crate::schema;
 use crate::settings::quarantine::HoldEffect;
 use crate::settings::quarantine::QuarantineSpec;
 
@@ -211,8 +210,7 @@ pub struct ActiveHoldView {
     pub decision_id: Option<DecisionId>,
     /// The reason why text fields such as `reason` are missing: `erased`, `expired`, `corrupt`, or
     /// temporarily `unavailable`.
-    #[schema(value_type = Option<schema::BodyState>)]
-    pub body_state: Option<String>,
+    pub body_state: Option<BodyState>,
     /// Partitions that have not confirmed the hold and may still be making decisions. The hold is
     /// acknowledged if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
-use super::{RemoteHome, TenantQuery};
+use super::{BodyState, RemoteHome, TenantQuery};
 use crate::ids::DecisionId;
-use crate::{is_default, schema};
+use crate::is_default;
 
 operations! {
     "administration";
@@ -121,8 +121,7 @@ pub struct ApprovedTarget {
     /// Whose actions the target applies to. Absent if `target` is absent.
     pub scope: Option<TargetScope>,
     /// The reason why `target` is absent.
-    #[schema(value_type = Option<schema::BodyState>)]
-    pub body_state: Option<String>,
+    pub body_state: Option<BodyState>,
     /// For a proposal, the number of actions that would have needed approval because of the target.
     pub count: Option<u32>,
     /// Name of the approver. Absent for a proposal, and if the audit record cannot be read.

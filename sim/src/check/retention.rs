@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit::retention::retention_class;
 use nethical_ledger::retention::grace_ns;
+use nethical_protocol::api::BodyState;
 use nethical_protocol::control::{ControlUpdate, RevisionedUpdate};
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId};
 use nethical_protocol::settings::retention::{LegalHoldUpdate, LegalScope, RetentionAges, RetentionClass};
@@ -36,14 +37,14 @@ pub fn check(input: &CheckInput<'_>) -> Vec<String> {
         let group = entry.id.log.group;
         let leaf = logs.get(&group)?.leaves.get(usize::try_from(entry.id.leaf_index).ok()?)?;
         let (before_ns, after_ns) = *input.read_times.read_at.get(&group)?;
-        check_body(entry.id, entry.body_state.as_deref(), leaf, timelines.get(&group)?, before_ns, after_ns)
+        check_body(entry.id, entry.body_state, leaf, timelines.get(&group)?, before_ns, after_ns)
     });
     messages.collect()
 }
 
 fn check_body(
     id: DecisionId,
-    state: Option<&str>,
+    state: Option<BodyState>,
     leaf: &LeafV1,
     timeline: &RetentionTimeline,
     before_ns: u64,
@@ -57,7 +58,7 @@ fn check_body(
         None if expires_ns(2 * grace_ns()) <= before_ns => {
             Some(format!("the body of {id} is readable, but it expired at time {} ns", expires_ns(0)))
         }
-        Some("expired") if after_ns < expires_ns(0) => Some(format!(
+        Some(BodyState::Expired) if after_ns < expires_ns(0) => Some(format!(
             "the body of {id} was shown as expired at time {after_ns} ns, but must be kept until {} ns",
             expires_ns(0)
         )),

@@ -32,7 +32,7 @@ use nethical_cluster::runtime::backup_state::BackupCheck;
 use nethical_env::{Clock, Scope, timeout};
 use nethical_fakes::MemoryDisk;
 use nethical_protocol::action::Action;
-use nethical_protocol::api::{BackupQuery, GetBackup, GetReceipt, LiftHold, PlaceHold};
+use nethical_protocol::api::{BackupQuery, BodyState, GetBackup, GetReceipt, LiftHold, PlaceHold};
 use nethical_protocol::control::{HoldScope, HoldSpec};
 use nethical_protocol::decision::{AgentStatus, Decision};
 use nethical_protocol::error::{Code, Problem};
@@ -573,10 +573,10 @@ impl Run {
                 for entry in
                     entries.map_err(|reason| format!("a query of partition {group} after the restore: {reason}"))?
                 {
-                    sometimes!(entry.body_state.as_deref() == Some("erased"), "an erased body was restored as erased");
-                    let is_expected = match (states_before.get(&entry.id), entry.body_state.as_deref()) {
+                    sometimes!(entry.body_state == Some(BodyState::Erased), "an erased body was restored as erased");
+                    let is_expected = match (states_before.get(&entry.id), entry.body_state) {
                         (Some(Some(_)), state_after) => state_after.is_some(),
-                        (Some(None), Some(state_after)) => state_after == "expired",
+                        (Some(None), Some(state_after)) => state_after == BodyState::Expired,
                         (None, _) | (Some(None), None) => true,
                     };
                     ensure!(

@@ -117,7 +117,7 @@ impl Workload {
     fn check_against_history(&self, entries: &[EntryView]) {
         let operations = self.history.operations();
         for entry in entries {
-            if entry.body_state.as_deref() == Some("unavailable") {
+            if entry.body_state == Some(BodyState::Unavailable) {
                 let message = format!("a cursor passed entry {}, whose body was unavailable", entry.decision_id);
                 self.fleet.invariants().record_violation("search", message);
             }

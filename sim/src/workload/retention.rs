@@ -103,8 +103,8 @@ impl Workload {
         let Ok(Ok(page)) = call.await else { return };
         for entry in &page.entries {
             let id = entry.decision_id;
-            match entry.body_state.as_deref() {
-                Some("expired") => self.history.mark_expired(id),
+            match entry.body_state {
+                Some(BodyState::Expired) => self.history.mark_expired(id),
                 None if entry.body.is_some()
                     && expired_before.contains(&id)
                     && !self.history.ever_had_legal_hold(id) =>

@@ -10,7 +10,7 @@ use serde_json::json;
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit::tree::leaf_hash;
 use nethical_audit_store::body::BodyV1;
-use nethical_protocol::api::{EntryDetails, EntryView, RawLeaves};
+use nethical_protocol::api::{BodyState, EntryDetails, EntryView, RawLeaves};
 use nethical_protocol::decision::Decision;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId};
@@ -177,10 +177,10 @@ fn build_entry_view(
     let decrypted = record.body;
     let hash = leaf_hash(leaf_bytes);
     let body_state = match &decrypted {
-        DecryptedBody::Erased => Some("erased".to_owned()),
-        DecryptedBody::Expired => Some("expired".to_owned()),
-        DecryptedBody::Unavailable(_) => Some("unavailable".to_owned()),
-        DecryptedBody::Corrupt => Some("corrupt".to_owned()),
+        DecryptedBody::Erased => Some(BodyState::Erased),
+        DecryptedBody::Expired => Some(BodyState::Expired),
+        DecryptedBody::Unavailable(_) => Some(BodyState::Unavailable),
+        DecryptedBody::Corrupt => Some(BodyState::Corrupt),
         DecryptedBody::None | DecryptedBody::Body(_) => None,
     };
     let body = decrypted.into_body();

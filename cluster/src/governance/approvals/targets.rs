@@ -17,8 +17,8 @@ use nethical_ledger::command::{
 };
 use nethical_ledger::targets::{TargetEntry, TargetStatus};
 use nethical_protocol::api::{
-    ApprovalView, ApproveRequest, ApproveTargetsRequest, ApprovedTarget, NewTargets, RevokedTarget, Target, TargetList,
-    TargetQuery, check_bytes,
+    ApprovalView, ApproveRequest, ApproveTargetsRequest, ApprovedTarget, BodyState, NewTargets, RevokedTarget, Target,
+    TargetList, TargetQuery, check_bytes,
 };
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::decision::ApprovalState;
@@ -343,7 +343,7 @@ impl PendingView {
             decision: record_id(approvals, entry.decision),
             target: None,
             scope: None,
-            body_state: Some("unavailable".to_owned()),
+            body_state: Some(BodyState::Unavailable),
             count,
             approver: None,
             reason: None,
@@ -370,9 +370,9 @@ impl PendingView {
                     view.body_state = None;
                 }
             }
-            DecryptedBody::Erased => view.body_state = Some("erased".to_owned()),
-            DecryptedBody::Expired => view.body_state = Some("expired".to_owned()),
-            DecryptedBody::Corrupt => view.body_state = Some("corrupt".to_owned()),
+            DecryptedBody::Erased => view.body_state = Some(BodyState::Erased),
+            DecryptedBody::Expired => view.body_state = Some(BodyState::Expired),
+            DecryptedBody::Corrupt => view.body_state = Some(BodyState::Corrupt),
             _ => {}
         }
     }

@@ -16,7 +16,7 @@ use nethical_audit::leaf::LeafV1;
 use nethical_audit_store::body::BodyV1;
 use nethical_ledger::agent::AgentHold;
 use nethical_ledger::offenders::DISCARDED_LEAF_INDEX_MIN;
-use nethical_protocol::api::{ActiveHoldView, HoldList, HoldQuery};
+use nethical_protocol::api::{ActiveHoldView, BodyState, HoldList, HoldQuery};
 use nethical_protocol::control::{Author, ControlAck, HoldScope, HoldSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, NodeId};
@@ -289,10 +289,10 @@ fn agent_hold_view(
     let HeldAgentV1 { id, key, hold, approvals_needed, .. } = *held;
     let body_state = match &body {
         Some(DecryptedBody::Body(_)) => None,
-        Some(DecryptedBody::Erased) => Some("erased"),
-        Some(DecryptedBody::Expired) => Some("expired"),
-        Some(DecryptedBody::Corrupt) => Some("corrupt"),
-        Some(DecryptedBody::None | DecryptedBody::Unavailable(_)) | None => Some("unavailable"),
+        Some(DecryptedBody::Erased) => Some(BodyState::Erased),
+        Some(DecryptedBody::Expired) => Some(BodyState::Expired),
+        Some(DecryptedBody::Corrupt) => Some(BodyState::Corrupt),
+        Some(DecryptedBody::None | DecryptedBody::Unavailable(_)) | None => Some(BodyState::Unavailable),
     };
     let (agent, mut reason, by) = match body.and_then(DecryptedBody::into_body) {
         Some(BodyV1::Hold(spec)) => match spec.scope {
@@ -321,7 +321,7 @@ fn agent_hold_view(
         approvals_needed,
         revision: None,
         decision_id: Some(id),
-        body_state: body_state.map(str::to_owned),
+        body_state,
         awaiting: Vec::new(),
     }
 }

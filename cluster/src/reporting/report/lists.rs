@@ -123,8 +123,8 @@ fn time_and_id(entry: &EntryView) -> [String; 2] {
 /// Returns a string field of the entry's body. If the body is unavailable, returns the reason in
 /// parentheses.
 fn body_field(entry: &EntryView, name: &str) -> String {
-    match &entry.body_state {
-        Some(state) => format!("({state})"),
+    match entry.body_state {
+        Some(state) => format!("({})", state.as_str()),
         None => entry.body.as_deref().and_then(|body| body[name].as_str()).unwrap_or_default().to_owned(),
     }
 }

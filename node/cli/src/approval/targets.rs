@@ -4,8 +4,8 @@ use clap::Args;
 use itertools::Itertools;
 
 use nethical_protocol::api::{
-    AcceptTarget, ApproveTargets, ApproveTargetsRequest, ApprovedTarget, ListTargets, NewTargets, RevokeTarget, Target,
-    TargetQuery, TargetScope, TenantQuery,
+    AcceptTarget, ApproveTargets, ApproveTargetsRequest, ApprovedTarget, BodyState, ListTargets, NewTargets,
+    RevokeTarget, Target, TargetQuery, TargetScope, TenantQuery,
 };
 use nethical_protocol::danger::Danger;
 use nethical_protocol::ids::DecisionId;
@@ -140,7 +140,7 @@ pub(super) fn print_approved(target: &ApprovedTarget) -> anyhow::Result<()> {
 fn describe_approved(approved: &ApprovedTarget) -> String {
     match &approved.scope {
         Some(scope) => describe_targets(&approved.target, scope),
-        None => format!("(the audit record is {})", approved.body_state.as_deref().unwrap_or("unavailable")),
+        None => format!("(the audit record is {})", approved.body_state.unwrap_or(BodyState::Unavailable).as_str()),
     }
 }
 

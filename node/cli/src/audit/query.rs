@@ -482,7 +482,8 @@ pub fn control_changes(entry: &EntryView) -> impl Iterator<Item = (u64, String)>
 /// Returns a string field of the entry's body for display. Returns a dash if the field is absent,
 /// or the body's state, such as `(erased)`, if the body cannot be shown.
 pub fn body_field(entry: &EntryView, name: &str) -> String {
-    if let Some(state) = &entry.body_state {
+    if let Some(state) = entry.body_state {
+        let state = state.as_str();
         return format!("({state})");
     }
     let text = entry.body.as_ref().and_then(|body| body[name].as_str());

@@ -14,7 +14,7 @@ use parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
 use parquet::schema::parser::parse_message_type;
 use parquet::schema::types::SchemaDescriptor;
 
-use nethical_protocol::api::EntryView;
+use nethical_protocol::api::{BodyState, EntryView};
 use nethical_protocol::decision::Decision;
 
 /// The Parquet schema of an exported entry.
@@ -236,7 +236,7 @@ fn entry_cells(entry: &EntryView) -> anyhow::Result<Vec<Cell>> {
         decision_cell(|decision| {
             Cell::Texts(decision.reasons.iter().map(|reason| format!("{}: {}", reason.code, reason.detail)).collect())
         }),
-        entry.body_state.as_deref().map_or(Cell::None, Cell::text),
+        entry.body_state.map(BodyState::as_str).map_or(Cell::None, Cell::text),
         Cell::Text(entry.leaf_hash.clone()),
         decision.map(serde_json::to_string).transpose()?.map_or(Cell::None, Cell::Text),
         entry.body.as_ref().map(serde_json::to_string).transpose()?.map_or(Cell::None, Cell::Text),
@@ -271,7 +271,7 @@ mod tests {
             leaf_hash: text("leaf_hash").expect("a hash"),
             decision: text("decision").map(|decision| serde_json::from_str(&decision).expect("a decision")),
             body: text("body").map(|body| serde_json::from_str(&body).expect("JSON")),
-            body_state: text("body_state"),
+            body_state: text("body_state").map(|word| BodyState::from_word(&word).expect("a state")),
         }
     }
 

@@ -107,7 +107,7 @@ fn entry_row(entry: &EntryView, decisions: u64) -> Vec<String> {
     let action = if has_own_action { entry.body.as_deref() } else { details.action.as_deref() };
     let action_field = |name: &str| action.and_then(|action| action[name].as_str()).unwrap_or_default().to_owned();
     let approver = entry.body.as_deref().and_then(|body| body["approver"].as_str());
-    let body_state = entry.body_state.as_ref().map(|state| format!("({state})"));
+    let body_state = entry.body_state.map(|state| format!("({})", state.as_str()));
     let texts = [
         rfc3339(entry.at_ns),
         entry.decision_id.to_string(),

@@ -2,11 +2,17 @@
 
 use serde_json::{Value, json};
 
-use nethical_protocol::api::EntryView;
+use nethical_protocol::api::{BodyState, EntryView};
 use nethical_protocol::ids::{DecisionId, GroupId, LogId};
 use nethical_protocol::json::Json;
 
-fn entry(leaf_index: u64, kind: &str, decision: Option<Value>, body: Option<Value>, state: Option<&str>) -> EntryView {
+fn entry(
+    leaf_index: u64,
+    kind: &str,
+    decision: Option<Value>,
+    body: Option<Value>,
+    state: Option<BodyState>,
+) -> EntryView {
     EntryView {
         details: Default::default(),
         decision_id: DecisionId { log: LogId { group: GroupId(3), era: 1 }, leaf_index },
@@ -15,7 +21,7 @@ fn entry(leaf_index: u64, kind: &str, decision: Option<Value>, body: Option<Valu
         leaf_hash: "00".into(),
         decision: decision.map(|decision| serde_json::from_value(decision).expect("a decision")),
         body: body.as_ref().map(Json::from_serializable),
-        body_state: state.map(str::to_owned),
+        body_state: state,
     }
 }
 
@@ -56,9 +62,10 @@ pub fn all() -> Vec<EntryView> {
     let decisions = (0..).zip(verdicts).map(|(leaf_index, (verdict, risk))| {
         entry(leaf_index, "decision", Some(decision(leaf_index, verdict, risk, "r-1")), Some(body()), None)
     });
-    let unreadable = (5..).zip(["erased", "expired", "unavailable"]).map(|(leaf_index, state)| {
-        entry(leaf_index, "decision", Some(decision(leaf_index, "block", 1_000, "")), None, Some(state))
-    });
+    let unreadable =
+        (5..).zip([BodyState::Erased, BodyState::Expired, BodyState::Unavailable]).map(|(leaf_index, state)| {
+            entry(leaf_index, "decision", Some(decision(leaf_index, "block", 1_000, "")), None, Some(state))
+        });
     let hold = json!({ "scope": "agent", "tenant": "airline", "agent": "agent-7", "effect": "block", "reason": "ticket 4711", "ttl_s": 0 });
     let review_body =
         |approves: bool| Some(json!({ "approves": approves, "approver": "Maria", "reason": "as agreed" }));
@@ -67,7 +74,7 @@ pub fn all() -> Vec<EntryView> {
     let others = vec![
         control(),
         entry(43, "hold-placed", None, Some(hold), None),
-        entry(44, "hold-lifted", None, None, Some("erased")),
+        entry(44, "hold-lifted", None, None, Some(BodyState::Erased)),
         entry(45, "era-opened", None, None, None),
         EntryView { details: settled, ..entry(46, "reservation-ended", None, None, None) },
         entry(47, "approval-decided", None, review_body(true), None),

@@ -10,7 +10,7 @@
 use itertools::Itertools;
 use serde_json::{Value, json};
 
-use nethical_protocol::api::EntryView;
+use nethical_protocol::api::{BodyState, EntryView};
 use nethical_protocol::decision::Decision;
 use nethical_protocol::json::without_nulls;
 
@@ -130,7 +130,7 @@ impl<'a> Subject<'a> {
         };
         let verdict = crate::audit::query::verdict_text(decision);
         let (Some(agent), Some(name)) = (self.actor, self.name) else {
-            let state = entry.body_state.as_deref().unwrap_or("absent");
+            let state = entry.body_state.map_or("absent", BodyState::as_str);
             return format!("{verdict}: the action's details are unavailable (record body: {state})");
         };
         let tenant = self.tenant.map(|tenant| format!(" of {tenant}")).unwrap_or_default();

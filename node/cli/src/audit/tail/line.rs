@@ -54,7 +54,7 @@ impl Printer {
 
 #[cfg(test)]
 mod tests {
-    use nethical_protocol::api::EntryView;
+    use nethical_protocol::api::{BodyState, EntryView};
     use nethical_protocol::decision::{Decision, Verdict};
     use nethical_protocol::ids::{DecisionId, GroupId, LogId};
     use nethical_protocol::json::Json;
@@ -103,7 +103,7 @@ mod tests {
         let mut held = entry(7);
         held.kind = "hold-placed".into();
         held.body = None;
-        held.body_state = Some("erased".into());
+        held.body_state = Some(BodyState::Erased);
         let line = Printer::new(Format::Table, None).format_line(entry_cells(&held));
         assert!(line.contains("  (erased)  ") && line.contains("  (hold-placed)  "), "{line}");
     }
