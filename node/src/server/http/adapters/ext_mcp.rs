@@ -132,7 +132,7 @@ async fn check_response(call: Call, message: McpMessage) -> Result<McpResult, Pr
 
     // The notice tells the model that a result was redacted. It is not added to descriptions of a
     // server or its tools.
-    let notice = notice_in(&enforced.answer).filter(|_| !is_description).map(str::to_owned);
+    let notice = if is_description { None } else { notice_in(&enforced.answer).map(str::to_owned) };
     to_mcp_result(enforced, |args| {
         let content = content_in(args)?;
         Some(notice.map_or_else(|| content.to_owned(), |notice| announced(content, &notice)))

@@ -79,7 +79,8 @@ pub async fn auth(call: Call) -> HandlerResult {
     };
 
     // If the MCP headers name a tool, the request is also decided as a call to that tool.
-    let encoded_name = header(&["mcp-name"]).filter(|_| header(&["mcp-method"]) == Some("tools/call"));
+    let is_tool_call = header(&["mcp-method"]) == Some("tools/call");
+    let encoded_name = if is_tool_call { header(&["mcp-name"]) } else { None };
     let tool_name = encoded_name.map(decode_tool_name).transpose()?;
     let tool_name = tool_name.as_deref();
     let tool_id = format!("{host}/{}", tool_name.unwrap_or_default());
@@ -127,9 +128,13 @@ fn original_host<'a>(headers: &'a HeaderMap, target: &'a str) -> Result<&'a str,
 
     // nginx passes on the `X-Forwarded-Host` of its client. Use the host in an absolute
     // `X-Original-URL` instead, or else the `Host` header.
-    let absolute = target.split_once("://").filter(|_| has_original_url && !target.starts_with('/'));
-    let url_host = absolute.and_then(|(_, rest)| rest.split(['/', '?']).next());
-    Ok(url_host.or_else(|| headers.get("host").and_then(header_text)).unwrap_or_default())
+    if has_original_url
+        && !target.starts_with('/')
+        && let Some((_, rest)) = target.split_once("://")
+    {
+        return Ok(rest.split(['/', '?']).next().unwrap_or_default());
+    }
+    Ok(headers.get("host").and_then(header_text).unwrap_or_default())
 }
 
 /// Returns the common value of the headers in `names`, and fails if their values differ. Each kind

@@ -242,11 +242,13 @@ async fn handle_hook(protocol: &HookProtocol, call: Call) -> HandlerResult {
     }
 
     let identity = resolve_identity(protocol, &call, &params);
-    let event_reporter = EventReporter::for_call(&call, &identity).filter(|_| !params.is_dry_run());
+    let event_reporter = if params.is_dry_run() { None } else { EventReporter::for_call(&call, &identity) };
     // Charge the reported calls first, so that they count for this decision whatever its verdict.
-    let usage_statuses = match protocol.usage_format.filter(|_| !params.is_dry_run()) {
-        Some(format) => Box::pin(budget::charge_model_calls(&call, &event, &identity, format)).await?,
-        None => None,
+    let usage_statuses = match protocol.usage_format {
+        Some(format) if !params.is_dry_run() => {
+            Box::pin(budget::charge_model_calls(&call, &event, &identity, format)).await?
+        }
+        _ => None,
     };
 
     let reply = match event.phase()? {
@@ -364,7 +366,9 @@ impl HookProtocol {
     /// Builds the response to a tool call, with a `message` for the user if the agent can show it.
     fn reply(&self, enforced: &EnforcedDecision, params: &HookParams, message: Option<String>) -> HandlerResult {
         let mut body = (self.tool_call_response)(enforced, params);
-        if let Some(message) = message.filter(|_| self.shows_messages) {
+        if self.shows_messages
+            && let Some(message) = message
+        {
             let mut fields = Value::clone(&body);
             fields["systemMessage"] = message.into();
             body = Json::from_serializable(&fields);

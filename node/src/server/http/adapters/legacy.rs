@@ -317,7 +317,7 @@ fn legacy_response(decision: &Decision, [tenant, agent, region]: &[String; 3], l
         phase3: json!({ "risk_score": risk_score, "risk_tier": risk_tier }),
         phase4: without_nulls(json!({
             "quarantined": quarantined,
-            "quarantine_reason": reason_of("agent-state").or(reason_of("hold")).filter(|_| quarantined),
+            "quarantine_reason": if quarantined { reason_of("agent-state").or(reason_of("hold")) } else { None },
             "merkle": { "chunk_id": audit.log, "event_count": audit.leaf_index + 1 },
             "latency_ms": latency_ms,
         })),

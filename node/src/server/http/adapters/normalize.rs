@@ -45,8 +45,12 @@ pub fn host_name(header: &str) -> Result<String, Problem> {
 /// Returns `malformed-request` if the path contains `#`, a backslash, a tab, or a `.` or `..`
 /// segment, because servers interpret these differently.
 pub fn normalize_path(raw_path: &str) -> Result<String, Problem> {
-    let scheme_and_rest = raw_path.split_once("://").filter(|_| !raw_path.starts_with('/'));
-    let path = scheme_and_rest.map_or(raw_path, |(_, rest)| rest.find('/').map_or("/", |index| &rest[index..]));
+    let mut path = raw_path;
+    if !raw_path.starts_with('/')
+        && let Some((_scheme, rest)) = raw_path.split_once("://")
+    {
+        path = rest.find('/').map_or("/", |index| &rest[index..]);
+    }
     let mut bytes: Vec<u8> = percent_decode_str(path).collect();
     bytes.dedup_by(|next, last| *next == b'/' && *last == b'/');
     let path = String::from_utf8_lossy(&bytes).into_owned();

@@ -230,7 +230,10 @@ impl Page {
         let last = limit.map_or(permitted.len(), |limit| first.saturating_add(limit as usize).min(permitted.len()));
         let results = &permitted[first..last];
         let has_more = last < permitted.len();
-        let next_token = results.last().filter(|_| has_more).map_or("", |result| sort_key(result.entity));
+        let next_token = match results.last() {
+            Some(result) if has_more => sort_key(result.entity),
+            _ => "",
+        };
         let page = json!({ "next_token": next_token, "count": results.len(), "total": permitted.len() });
         Reply::json(&json!({ "page": page, "results": results }))
     }

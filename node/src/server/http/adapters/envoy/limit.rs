@@ -185,7 +185,9 @@ fn spawn_fetch(
 async fn fetch_block(call: Arc<Call>, descriptor: LimitDescriptor, counter: Arc<Counter>, hits: u64) -> FetchResult {
     let _guard = counter.fetch_lock.lock().await;
     // Another request may have fetched a block while this one waited for the lock.
-    if let Some(result) = counter.take(hits, now()).filter(|_| hits > 0) {
+    if let Some(result) = counter.take(hits, now())
+        && hits > 0
+    {
         return Ok(result);
     }
 

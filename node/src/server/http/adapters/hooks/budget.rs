@@ -37,11 +37,14 @@ pub(super) async fn charge_model_calls(
 /// Otherwise, the model would pay for further attempts that are all denied.
 pub(super) fn stop_if_exhausted(enforced: &mut EnforcedDecision, tenant: &str) {
     let Ok(decision) = &enforced.answer.result else { return };
+    if decision.allowed {
+        return;
+    }
     let exhausted = decision.quota.iter().find(|quota| {
         let counts_spend = money::is_money(&quota.unit) || quota.unit.starts_with(TOKENS);
         counts_spend && quota.violated && quota.mode == LimitMode::Enforce
     });
-    let Some(budget) = exhausted.filter(|_| !decision.allowed) else { return };
+    let Some(budget) = exhausted else { return };
     let id = &budget.limit;
     let (cap, unit) = money::format_amount(&budget.unit, budget.cap);
     enforced.text = format!(

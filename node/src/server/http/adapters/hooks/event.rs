@@ -214,7 +214,8 @@ impl<'a> Event<'a> {
         // The tool call id becomes the request id. An id that is long enough to be unique also gets
         // a timestamp. With the timestamp, the cluster can recognize a retry of the call for the
         // whole lifetime of an approval.
-        let now_ms = extract_timestamp_ms(&id::mint()).filter(|_| tool_use_id.len() >= UNIQUE_ID_BYTES_MIN);
+        let is_unique = tool_use_id.len() >= UNIQUE_ID_BYTES_MIN;
+        let now_ms = if is_unique { extract_timestamp_ms(&id::mint()) } else { None };
         let id = id::resolve(Some(id::shortened(tool_use_id).to_owned()), now_ms);
         let (kind, name) = self.tool();
         let (resource_type, resource_id) = self.resource(&name);
@@ -292,7 +293,8 @@ impl<'a> Event<'a> {
     fn context(&self) -> ActionContext<'_> {
         // The resource of an MCP tool is not the working directory, so only the context can tell
         // which project the call belongs to.
-        let directory = self.cwd.as_deref().filter(|_| tools::split_mcp_name(&self.tool().1).is_some());
+        let is_mcp_tool = tools::split_mcp_name(&self.tool().1).is_some();
+        let directory = if is_mcp_tool { self.cwd.as_deref() } else { None };
         let replaces_results = self.replaces_results == Some(true);
         let budget_model = self.budget_model.as_deref();
         ActionContext {
