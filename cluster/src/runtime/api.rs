@@ -141,7 +141,7 @@ pub trait Service: Send + Sync + 'static {
     fn restore_contact(&self) -> ServiceFuture<'_, ()>;
     /// Like [`Service::identify`], but uses this node's last known credentials even if they are
     /// stale. A recently revoked credential may be accepted, so use this only for routes for which
-    /// [`is_served_in_outage`] returns `true`.
+    /// [`is_served_without_contact`] returns `true`.
     fn identify_as_last_known(&self, proof: &Proof) -> Option<Caller>;
     /// Like [`Service::identify`], but waits briefly if the signing keys of a token's issuer are
     /// still being fetched, or if the admin token is still being registered.
@@ -204,7 +204,7 @@ pub trait Service: Send + Sync + 'static {
 
 /// Returns `true` if a node serves `route` to callers with `role` even when it has lost contact with
 /// the control group and may have missed revocations. See [`Availability::Recovery`].
-pub fn is_served_in_outage(route: &Route, role: Role) -> bool {
+pub fn is_served_without_contact(route: &Route, role: Role) -> bool {
     route.availability == Availability::Recovery && (route.permission.is_none() || role == Role::Root)
 }
 
@@ -246,7 +246,7 @@ impl dyn Service {
     ) -> Result<Served<ErasedResponse>, Problem> {
         let route = operation.route();
         match self.check_not_revoked(caller) {
-            Err(problem) if problem.code.class() == Class::Retry && is_served_in_outage(route, caller.role) => {}
+            Err(problem) if problem.code.class() == Class::Retry && is_served_without_contact(route, caller.role) => {}
             result => result?,
         }
         if let Some(record) = operation.check_permission(caller)? {

@@ -8,7 +8,7 @@
 //!
 //! A node that restarts during an outage has no control state, but an operator must still be able to
 //! inspect and resume the cluster. Each node therefore stores the digests of the admin keys on its
-//! disk. They give access only to the routes in [`crate::runtime::api::is_served_in_outage`].
+//! disk. They give access only to the routes in [`crate::runtime::api::is_served_without_contact`].
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 //! Logins and logouts are changes to the control state ([`crate::control::state::sessions`]), so
 //! they apply on every node and appear in the audit trail. During an outage of the control group, a
 //! user can still log in to see the cluster's status. Such a session exists only in the memory of
-//! one node, and is valid only for the routes in [`crate::runtime::api::is_served_in_outage`].
+//! one node, and is valid only for the routes in [`crate::runtime::api::is_served_without_contact`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

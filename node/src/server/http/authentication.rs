@@ -12,7 +12,7 @@ use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Version};
 
-use nethical_cluster::runtime::api::is_served_in_outage;
+use nethical_cluster::runtime::api::is_served_without_contact;
 use nethical_protocol::api::{Availability, Route};
 use nethical_protocol::control::caller::{Caller, Permission, Role, forbidden};
 use nethical_protocol::control::{KEY_PREFIX, Proof};
@@ -48,7 +48,7 @@ pub async fn identify(server: &HttpServer, route: &Route, request: &Parts) -> Re
     }
 
     // Whether the last known credentials may be used while the control group is unreachable.
-    let may_be_stale = |role| is_served_in_outage(route, role) || route.name == "CreateSession";
+    let may_be_stale = |role| is_served_without_contact(route, role) || route.name == "CreateSession";
 
     if let Some(secret) = session_secret(server, route, request) {
         let proof = Proof::Session(secret);
