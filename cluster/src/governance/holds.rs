@@ -18,6 +18,7 @@ use crate::control::state::check::required_tenant;
 use crate::replicas::LocalReplicas;
 use crate::replicas::control_sync::ControlClient;
 use crate::replicas::control_sync::backup_check::{AwaitBackupRequestV1, await_backup};
+use crate::replicas::control_sync::barrier;
 use crate::replicas::control_sync::change::{await_revision, commit};
 use crate::replicas::control_sync::messages::ControlChangeV1;
 use crate::replicas::leaders::call_owner;
@@ -116,6 +117,7 @@ async fn commit_hold(holds: &Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) ->
         let backed_up = await_backup(&holds.replicas, AwaitBackupRequestV1::for_record(record)).await;
         return Ok(HoldView { backed_up, ..placed });
     }
+    barrier::catch_up_if_stale(&holds.control).await?;
     let ack = commit(holds.control.clone(), caller, ControlCommandV1::PlaceHold(spec.clone())).await?;
     let approvals_needed = approvals_needed_for(holds, &spec);
     let backed_up = await_backup(&holds.replicas, AwaitBackupRequestV1::for_revision(ack.revision)).await;
@@ -140,6 +142,7 @@ async fn lift(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result<
 /// Lifts the holds that people have placed on a scope other than an agent, and then the automatic
 /// holds on that scope. Returns `not-held` only if the scope has neither kind.
 async fn lift_through_control_group(holds: &Arc<Holds>, caller: &Caller, spec: &HoldSpec) -> Result<HoldView, Problem> {
+    barrier::catch_up_if_stale(&holds.control).await?;
     let manual = listing::lift_all(holds, &caller.author(), spec).await;
     if let Ok((ack, _)) = &manual {
         await_revision(&holds.control, ack.revision).await;

@@ -141,3 +141,24 @@ fn without_a_quorum_every_operation_fails_or_marks_its_response_as_stale() {
     let (status, _, body) = api.exchange(ADMIN_TOKEN, "POST", "/v1/decisions", &action);
     assert!(status == 503 && body.contains(r#""code":"not-ready""#), "{status}: {body}");
 }
+
+#[test]
+fn a_hold_is_placed_right_after_the_leader_of_the_control_group_has_failed() {
+    let cluster = Cluster::start_three_nodes_in_zones(1).expect("a cluster");
+    assert_eq!(cluster.cli(1, &["tenant", "put", "bank"]).expect("it runs").0, 0);
+    let control_leader = |status: &Value| {
+        let mut groups = status["partitions"].as_array()?.iter();
+        groups.find(|group| group["id"] == 1)?["leader"].as_u64()
+    };
+    let status = cluster.wait_for_response(1, "/v1/status", |status| control_leader(status).is_some());
+    let leader = control_leader(&status).expect("a leader") as u16;
+    let survivor = leader % 3 + 1;
+
+    cluster.kill(leader).expect("the leader is running");
+    let place = ["hold", "place", "--tenant", "bank", "--tool", "transfer", "--allow-unmatched"];
+    let (code, output) = cluster.cli(survivor, &place).expect("it runs");
+    assert_eq!(code, 0, "{output}");
+
+    let list = cluster.get(survivor, "/v1/holds").expect("the holds");
+    assert_eq!(list["holds"].as_array().map(Vec::len), Some(1), "{list}");
+}

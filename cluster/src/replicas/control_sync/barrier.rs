@@ -19,10 +19,10 @@ use crate::replicas::control_sync::propagate::{FetchOutcome, fetch_once};
 use crate::runtime::api::Freshness;
 use crate::runtime::leader_searches::UNREACHABLE_AFTER;
 
-/// How long an operation waits for the control group before it fails. This is enough for an election.
+/// How long an operation waits for the control group. This is enough for an election.
 const QUORUM_WAIT: Duration = Duration::from_secs(4);
-/// How long an operation that is served in an outage waits before it uses the last known control state.
-const OUTAGE_WAIT: Duration = Duration::from_millis(1_500);
+/// The shorter wait of the operations that diagnose an outage, such as the status.
+const RECOVERY_WAIT: Duration = Duration::from_millis(1_500);
 /// Delay between two fetches.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
@@ -42,8 +42,9 @@ pub async fn pass(client: Arc<ControlClient>, availability: Availability) -> Res
         return Ok(Freshness::Current);
     }
 
+    let max_wait = if availability == Availability::Recovery { RECOVERY_WAIT } else { QUORUM_WAIT };
     // Only the first operation of an outage waits. The periodic fetch detects the end of the outage.
-    if !client.control_cache.fetches.is_stale() && try_catch_up(&client, OUTAGE_WAIT).await {
+    if !client.control_cache.fetches.is_stale() && try_catch_up(&client, max_wait).await {
         return Ok(Freshness::Current);
     }
     sometimes!(availability == Availability::Outage, "an operation used the last known control state");
@@ -61,6 +62,15 @@ pub async fn catch_up(client: &Arc<ControlClient>) -> Result<(), Problem> {
     let detail = "this node cannot reach a quorum of the control group, which stores the cluster's configuration; \
         run `nethical status`";
     Err(Problem::new(Code::NoQuorum, detail).retry_after_ms(500))
+}
+
+/// Completes the barrier for an operation that is served in an outage, but turns out to change the control
+/// state. A change that is sent to an unresponsive leader would have an unknown outcome.
+///
+/// # Errors
+/// Returns the error of [`catch_up`].
+pub async fn catch_up_if_stale(client: &Arc<ControlClient>) -> Result<(), Problem> {
+    if client.control_cache.fetches.is_stale() { catch_up(client).await } else { Ok(()) }
 }
 
 /// Returns `false` if this node has not caught up after `max_wait`, or as soon as waiting is futile.
