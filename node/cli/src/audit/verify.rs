@@ -23,7 +23,7 @@ use nethical_audit::tree::{self, Frontier, Hash, TILE_LEAVES};
 use nethical_audit::verify::cluster::Claim;
 use nethical_audit::verify::eras::Eras;
 use nethical_audit::verify::erased::ErasureTracker;
-use nethical_protocol::api::{GetRawLeaves, GetStatus, GetVerifierKeys, LostRecords, RawLeavesQuery};
+use nethical_protocol::api::{GetRawLeaves, GetStatus, GetVerifierKeys, LostRecords, RawLeaves, RawLeavesQuery};
 use nethical_protocol::error::Code;
 use nethical_protocol::ids::{GroupId, LogId};
 
@@ -112,13 +112,15 @@ fn is_temporary(error: &anyhow::Error) -> bool {
 async fn fetch_checkpoint(admin: &AdminClient, log: &mut LogVerifier, retries: &mut Retries) -> anyhow::Result<String> {
     let partition = log.group.to_string();
     loop {
-        let fetched = admin.request(reqwest::Method::GET, &["v1", "audit", "checkpoint", &partition], &[]).text().await;
+        let request = admin.request(reqwest::Method::GET, &["v1", "audit", "checkpoint", &partition], &[]);
+        // All logs share `retries`, so that an outage does not delay the command once for each partition.
+        let fetched = request.probe().text().await;
         if !fetched.as_ref().is_err_and(is_temporary) {
             return fetched;
         }
         if !retries.pause().await {
             log.may_lag = true;
-            return admin.request(reqwest::Method::GET, &["log", &partition, "checkpoint"], &[]).text().await;
+            return admin.request(reqwest::Method::GET, &["log", &partition, "checkpoint"], &[]).probe().text().await;
         }
     }
 }
@@ -177,7 +179,12 @@ async fn verify_log(
     while log.entries < checkpoint.size {
         let count = page_size.min(checkpoint.size - log.entries);
         let query = RawLeavesQuery { from: log.entries, count: Some(count) };
-        let page = match admin.call(GetRawLeaves { partition: GroupId(log.group), query }).await {
+        let mut request = admin.prepare(&GetRawLeaves { partition: GroupId(log.group), query });
+        if count > 1 {
+            // A failed page is requested again below, with half the size.
+            request = request.probe();
+        }
+        let page: RawLeaves = match request.json().await {
             Ok(page) => page,
             // The page may contain an entry that no replica can read. Halve the page size to locate
             // that entry.
