@@ -133,7 +133,7 @@ fn hold_row(hold: &ActiveHoldView) -> [String; 7] {
     let unknown = || "unknown".to_owned();
     let enforced = match hold.awaiting.as_slice() {
         [] => "everywhere".to_owned(),
-        groups => format!("not yet by partitions {groups:?}"),
+        groups => format!("not confirmed by partitions {groups:?}"),
     };
     row![
         hold.scope,
