@@ -302,6 +302,7 @@ fn a_task_supervisor_restarts_tasks_and_reports_unreachable_nodes() {
     assert_eq!(tcp_listeners(cluster.pid(1).expect("it runs")), [http_port], "ractor_cluster has no port");
     cluster.kill(2).expect("it runs");
     wait_for_missing_nodes(&cluster, 1, 1);
+    assert_eq!(cluster.cli(1, &["node", "tasks"]).expect("it runs").0, 10, "node 2 is missing from the list");
     cluster.restart(2).expect("it starts");
     wait_for_missing_nodes(&cluster, 1, 0);
     let (code, task) = restart(&cluster, "2", "rebalance");

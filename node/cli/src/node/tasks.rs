@@ -15,19 +15,27 @@ pub struct RestartArgs {
     endpoint: EndpointArgs,
 }
 
-/// Prints the background tasks of all nodes that the contacted node can reach.
+/// Prints the background tasks of all nodes. Fails with exit code 10 if some nodes are missing.
 pub async fn list(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
     let task_list = endpoint.call(ListTasks {}).await?;
     if format == Format::Json {
-        return output::print_json(&task_list);
+        output::print_json(&task_list)?;
+    } else {
+        print_tasks(&task_list.tasks)?;
     }
+    if task_list.errors.is_empty() {
+        return Ok(());
+    }
+    let message = format!("the list is incomplete: {}; run `nethical status`", task_list.errors.join("; "));
+    Err(output::exit_error(output::Exit::Unhealthy, message))
+}
+
+fn print_tasks(tasks: &[TaskView]) -> anyhow::Result<()> {
     let mut table = output::table(&["NODE", "TASK", "RESTARTS", "LAST REASON"]);
-    for TaskView { node, name, restarts, reason } in &task_list.tasks {
+    for TaskView { node, name, restarts, reason } in tasks {
         table.add_row(row![node, name, restarts, reason.as_deref().unwrap_or("-")]);
     }
-    output::print_table(&table, "no tasks")?;
-    task_list.errors.iter().for_each(|error| output::eprint_line(error));
-    Ok(())
+    output::print_table(&table, "no tasks")
 }
 
 /// Restarts a background task on a node.
