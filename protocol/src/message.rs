@@ -11,6 +11,9 @@ use crate::ids::{DecisionId, GroupId};
 
 /// ALPN protocol id of the QUIC API for clients.
 pub const ALPN_CLIENT: &[u8] = b"nethical/1";
+/// The QUIC application error code with which a node closes a connection that it will not serve, usually
+/// because it is stopping. The client should use another node.
+pub const CLOSE_CODE_GRACEFUL: u32 = 0;
 /// ALPN protocol id for connections between nodes.
 pub const ALPN_PEER: &[u8] = b"nethical-peer/2";
 /// ALPN protocol id with which a new node asks a member for admission.

@@ -62,7 +62,7 @@ const IDLE_AFTER: Duration = Duration::from_secs(1);
 /// How long in-flight frames have to complete when the node shuts down.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The QUIC close code for a graceful close.
-const CLOSE_CODE_GRACEFUL: VarInt = VarInt::from_u32(0);
+const CLOSE_CODE_GRACEFUL: VarInt = VarInt::from_u32(nethical_protocol::message::CLOSE_CODE_GRACEFUL);
 /// The QUIC close code for a client that is evicted or banned.
 const CLOSE_CODE_EVICTED: VarInt = VarInt::from_u32(2);
 

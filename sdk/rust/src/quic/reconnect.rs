@@ -4,11 +4,13 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use quinn::{ConnectError, Connection, Endpoint};
+use quinn::{ConnectError, Connection, ConnectionError, Endpoint};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use nethical_protocol::message::{IdentifyV1, KIND_IDENTIFIED, KIND_IDENTIFY, KIND_PROBLEM, ProblemV1};
+use nethical_protocol::message::{
+    CLOSE_CODE_GRACEFUL, IdentifyV1, KIND_IDENTIFIED, KIND_IDENTIFY, KIND_PROBLEM, ProblemV1,
+};
 
 use super::stream::Stream;
 use crate::retry::jittered;
@@ -24,15 +26,15 @@ const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// How long a connection must stay open to count as successful. A completed handshake is not
 /// enough, because a node may still reject the client right after the handshake.
-const STABLE_AFTER: Duration = Duration::from_secs(1);
+pub(super) const STABLE_AFTER: Duration = Duration::from_secs(1);
 /// The state of the connection.
 pub(super) enum ConnectionState {
     /// The connection is established, and these streams are ready for calls.
     Up(Vec<Stream>),
     /// Not connected.
     Down {
-        /// True if the last connection attempt failed. Calls then fail immediately instead of
-        /// waiting for the next attempt.
+        /// True if the last connection attempt failed or the node is stopping. Calls then fail immediately
+        /// instead of waiting for the next attempt.
         is_failing: bool,
         /// The cause of the last failure.
         reason: String,
@@ -66,12 +68,15 @@ impl Reconnector {
     async fn run(&self, state: &watch::Sender<ConnectionState>) {
         let mut consecutive_failures = 0u32;
         loop {
+            let mut is_stopping = false;
             let reason = match self.dial().await {
                 Ok((connection, streams)) => {
                     state.send_replace(ConnectionState::Up(streams));
                     let is_stable = tokio::time::timeout(STABLE_AFTER, connection.closed()).await.is_err();
                     consecutive_failures = if is_stable { 0 } else { consecutive_failures.saturating_add(1) };
-                    connection.closed().await.to_string()
+                    let error = connection.closed().await;
+                    is_stopping = is_graceful_close(&error);
+                    error.to_string()
                 }
                 Err(ConnectFailure::Permanent(reason)) => {
                     state.send_replace(ConnectionState::Down { is_failing: true, reason });
@@ -82,7 +87,9 @@ impl Reconnector {
                     reason
                 }
             };
-            state.send_replace(ConnectionState::Down { is_failing: consecutive_failures > 0, reason });
+            // UDP does not refuse connections, so an attempt to reach a stopped node can only time out.
+            let is_failing = is_stopping || consecutive_failures > 0;
+            state.send_replace(ConnectionState::Down { is_failing, reason });
             tokio::time::sleep(backoff(consecutive_failures)).await;
         }
     }
@@ -110,6 +117,16 @@ impl Reconnector {
             streams.push(stream);
         }
         Ok((connection, streams))
+    }
+}
+
+/// Returns `true` if a connection ended as it does when its node stops.
+fn is_graceful_close(error: &ConnectionError) -> bool {
+    match error {
+        ConnectionError::ApplicationClosed(close) => close.error_code == CLOSE_CODE_GRACEFUL.into(),
+        // The node ends its streams first, and the client then closes the connection itself.
+        ConnectionError::LocallyClosed => true,
+        _ => false,
     }
 }
 

@@ -9,7 +9,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 
 use nethical_protocol::decision::{AuditPosition, SettlementState};
 use nethical_protocol::frame;
-use nethical_protocol::message::ALPN_CLIENT;
+use nethical_protocol::message::{ALPN_CLIENT, CLOSE_CODE_GRACEFUL};
 
 use super::*;
 
@@ -210,6 +210,33 @@ async fn an_unanswered_call_is_lost_and_the_node_receives_a_shorter_deadline() {
     let answer = server.decide(vec![action("a", "1")], Duration::from_millis(800)).await;
     assert!(matches!(answer, Err(ClientError::Lost(_))), "{answer:?}");
     assert!((1..=750).contains(&DEADLINE_MS.load(Ordering::SeqCst)));
+}
+
+#[tokio::test]
+async fn calls_do_not_wait_for_a_node_that_has_stopped() {
+    for ends_stream_first in [true, false] {
+        let authority = Authority::new();
+        let node = authority.listen(any_address()).expect("a free port");
+        let accept = async { node.accept().await.expect("a client").await.expect("a handshake") };
+        let (server, connection) = tokio::join!(authority.server(&node), accept);
+        let server = server.expect("connected");
+        let mut state = server.state.clone();
+
+        let stop = async {
+            let (mut send, _receive) = connection.accept_bi().await.expect("a stream");
+            // The loss of a new connection would count as a failure for any reason.
+            tokio::time::sleep(reconnect::STABLE_AFTER * 3 / 2).await;
+            if ends_stream_first {
+                send.finish().expect("the stream is open");
+            } else {
+                connection.close(VarInt::from_u32(CLOSE_CODE_GRACEFUL), b"stopping");
+            }
+            let lost = state.wait_for(|state| matches!(state, ConnectionState::Down { .. })).await.expect("a state");
+            matches!(*lost, ConnectionState::Down { is_failing: true, .. })
+        };
+        let (_, is_failing) = tokio::join!(server.decide(vec![action("a", "1")], LONG), stop);
+        assert!(is_failing, "ends_stream_first: {ends_stream_first}");
+    }
 }
 
 #[tokio::test]
