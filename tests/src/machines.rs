@@ -164,8 +164,11 @@ impl Machines {
     }
 
     /// Runs `nethical load` in the background, one run after another, until [`Machines::finish_load`].
+    ///
+    /// Few requests are in flight, so that a slow host lowers the rate. Otherwise, requests would queue
+    /// up in the nodes until they time out.
     pub fn start_load(&mut self, options: &str) {
-        let run = format!("echo >>load.runs; nethical load {options} -o json >>load.json 2>>load.err");
+        let run = format!("echo >>load.runs; nethical load {options} --in-flight 16 -o json >>load.json 2>>load.err");
         self.spawn("load", &format!("until [ -e load.stop ]; do {run}; done; echo done >load.finished"));
     }
 
