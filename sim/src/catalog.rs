@@ -184,7 +184,7 @@ pub const PLANTED: &[InjectedBug] = &[
         name: "read-without-barrier",
         description: "A reader assumes that the local replica has all committed audit records.",
         checks: &["search"],
-        scenario: Some("reads-through-an-isolated-node"),
+        scenario: Some("reads-through-a-lagging-node"),
     },
     InjectedBug {
         name: "isolated-node-serves-checkpoints",

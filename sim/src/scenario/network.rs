@@ -72,6 +72,21 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
+        name: "reads-through-a-lagging-node",
+        description: "The audit trail is read through all nodes while the link between two of them is cut, and their \
+               lagging replicas must not report an acknowledged decision as absent.",
+        expected: Expected::Pass,
+        expected_events: &[],
+        bounds: Bounds { recovery_ms_max: 3_000, ..DEFAULT_BOUNDS },
+        build: |seed| {
+            let mut builder = PlanBuilder::three_nodes(seed).cut_between(8_000, 18_000, &[1], &[3]);
+            for at_ms in [9_000, 9_100, 9_200] {
+                builder = builder.admin_op(at_ms, AdminOpKind::Read { for_ms: 16_000 });
+            }
+            builder.build()
+        },
+    },
+    Scenario {
         name: "node-cannot-send",
         description: "Each node in turn can receive messages but cannot send any.",
         expected: Expected::Pass,
