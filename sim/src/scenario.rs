@@ -115,9 +115,14 @@ pub const RELAXED_BOUNDS: Bounds = Bounds { recovery_ms_max: 12_000, unanswered_
 const LIVENESS_CHECKS: [&str; 3] = ["liveness", "convergence", "restart"];
 /// Violations that are expected after a replica has lost its state. Each pair is a check name and a
 /// fragment of the message. The replica cannot serve inclusion proofs. Audit record bodies are also
-/// unreadable, because only a leader decrypts them and the stopped Raft group has no leader.
-const LOST_STATE_VIOLATIONS: [(&str, &str); 3] =
-    [("proofs", "has no reachable leader"), ("erasure", "in state unavailable"), ("erasure", "report from the leader")];
+/// unreadable, because only a leader decrypts them and the stopped Raft group has no leader. If the control
+/// group has stopped, the erasures cannot be listed.
+const LOST_STATE_VIOLATIONS: [(&str, &str); 4] = [
+    ("proofs", "has no reachable leader"),
+    ("erasure", "in state unavailable"),
+    ("erasure", "report from the leader"),
+    ("erasure", "cannot reach a quorum of the control group"),
+];
 
 impl Scenario {
     /// Returns the plan for a seed.
