@@ -83,7 +83,8 @@ pub async fn put_tenant(agents: &Agents, caller: Arc<Caller>, spec: TenantSpec) 
     if is_complete {
         return Ok(ack);
     }
-    if let Some(resolved) = resolve_pending_homes(agents, &caller.author(), &tenant).await? {
+    let resolved = resolve_pending_homes(agents, &caller.author(), &tenant).await;
+    if let Some(resolved) = resolved.map_err(Problem::after_effect)? {
         await_revision(&agents.control, resolved.revision).await;
         ack = ControlAck { unchanged: ack.unchanged && resolved.unchanged, ..resolved };
     }

@@ -116,7 +116,7 @@ pub(super) async fn erase_subject(
     }
     let committed = commit(erasure.control.clone(), caller, ControlChangeV1::Erase(tenant.id, subject_erasure)).await;
     let ack = committed.map_err(|problem| with_hold_names(problem, &preview))?;
-    committed_status(erasure, Some(ack.revision), preview).await
+    committed_status(erasure, Some(ack.revision), preview).await.map_err(Problem::after_effect)
 }
 
 /// Deletes a tenant, or previews the deletion.
@@ -148,7 +148,7 @@ pub(super) async fn delete_tenant(
     let change = ControlChangeV1::DeleteTenant { tenant: name.clone(), reason: request.reason };
     commit(erasure.control.clone(), caller, change).await.map_err(|problem| with_hold_names(problem, &preview))?;
     let id = deletion(&erasure);
-    committed_status(erasure, id, preview).await
+    committed_status(erasure, id, preview).await.map_err(Problem::after_effect)
 }
 
 /// Counts the records that `subject_erasure` erases in every partition, or all of the tenant's

@@ -155,8 +155,10 @@ pub async fn forget(
 
     changes.extend(is_new.then_some(forget_change));
     let unchanged = changes.is_empty();
-    for change in changes {
-        commit_topology(&membership.control, &caller, change).await?;
+    for (index, change) in changes.into_iter().enumerate() {
+        if let Err(problem) = commit_topology(&membership.control, &caller, change).await {
+            return Err(if index == 0 { problem } else { problem.after_effect() });
+        }
     }
 
     // The rebalancer also makes these changes, so a failure only delays them.
