@@ -179,17 +179,18 @@ async fn verify_log(
     while log.entries < checkpoint.size {
         let count = page_size.min(checkpoint.size - log.entries);
         let query = RawLeavesQuery { from: log.entries, count: Some(count) };
-        let mut request = admin.prepare(&GetRawLeaves { partition: GroupId(log.group), query });
-        if count > 1 {
-            // A failed page is requested again below, with half the size.
-            request = request.probe();
-        }
-        let page: RawLeaves = match request.json().await {
+        let request = admin.prepare(&GetRawLeaves { partition: GroupId(log.group), query });
+        let page: RawLeaves = match request.probe().json().await {
             Ok(page) => page,
             // The page may contain an entry that no replica can read. Halve the page size to locate
             // that entry.
             Err(error) if exit_code(&error) == Exit::Unhealthy as u8 => match count {
-                1 if is_temporary(&error) => return Err(error),
+                1 if is_temporary(&error) => {
+                    if !retries.pause().await {
+                        return Err(error);
+                    }
+                    continue;
+                }
                 1 => return Ok(Some(format!("no replica can read this entry: {error}"))),
                 _ => {
                     page_size = count / 2;
