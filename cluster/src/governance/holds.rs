@@ -19,7 +19,7 @@ use crate::replicas::LocalReplicas;
 use crate::replicas::control_sync::ControlClient;
 use crate::replicas::control_sync::backup_check::{AwaitBackupRequestV1, await_backup};
 use crate::replicas::control_sync::barrier;
-use crate::replicas::control_sync::change::{await_revision, commit};
+use crate::replicas::control_sync::change::{await_revision, commit, send_change};
 use crate::replicas::control_sync::messages::ControlChangeV1;
 use crate::replicas::leaders::call_owner;
 use crate::runtime::api::Handlers;
@@ -109,7 +109,11 @@ async fn commit_hold(holds: &Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) ->
     let is_new = |name: &&str| holds.options.auto_create_tenants && holds.control_cache.view().tenant(name).is_none();
     if let Some(name) = spec.scope.tenant().filter(is_new) {
         holds.control_cache.check_may_auto_create(name)?;
-        commit(holds.control.clone(), caller.clone(), ControlChangeV1::PutTenant(TenantSpec::new(name))).await?;
+        barrier::catch_up_if_stale(&holds.control).await?;
+        // Unlike `commit`, this does not wait for a partition that is unavailable, which would delay the hold.
+        let create = ControlChangeV1::PutTenant(TenantSpec::new(name));
+        let ack = send_change(&holds.control, &caller.author(), create).await?;
+        await_revision(&holds.control, ack.revision).await;
     }
     if let HoldScope::Agent { tenant, agent } = &spec.scope {
         let placed = change_agent_hold(holds, tenant, agent, &spec, false).await?;
