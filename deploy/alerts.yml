@@ -330,3 +330,12 @@ groups:
           summary: "A budget is exhausted"
           action: "Run `nethical limit usage TENANT` to see which counters are exhausted."
           runbook: docs/operations/runbook.md#nethicalbudgetexhausted
+
+      - alert: NethicalTableNearlyFull
+        expr: max by (table) (nethical_table_fill_ratio) >= 0.8
+        for: 5m
+        labels: { severity: warn }
+        annotations:
+          summary: "The table {{ $labels.table }} of a partition is at least 80% full"
+          action: "Run `nethical status`, which names the tenant, the effect and the remedy."
+          runbook: docs/operations/runbook.md#nethicaltablenearlyfull

@@ -241,6 +241,7 @@ async fn serve_in_scope(
     let listeners = listeners::open(config, scope, listener, &handles, stop, &bans, listener_tls).await?;
     scope.spawn(maintenance::watch_disk_space(ballast, handles.host_status.clone(), config.node));
     scope.spawn(ledger_metrics::update(handles.stats.clone()));
+    scope.spawn(ledger_metrics::update_tables(handles.stats.clone()));
     scope.spawn(maintenance::update_metrics(
         handles.replicas.clone(),
         handles.stats.clone(),

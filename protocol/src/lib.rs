@@ -35,6 +35,7 @@ pub mod sha256;
 pub mod size;
 pub mod slot;
 pub mod status;
+pub mod tables;
 pub mod taxonomy;
 pub mod text;
 pub mod time;

@@ -7,6 +7,10 @@
 //! Some capacity is shared by all tenants. A tenant that is limited to its *fair share* may use at
 //! most as much capacity as remains free. For example, with a capacity of 100, the first tenant can
 //! take 50, the second 25, and so on.
+//!
+//! The capacities of the tables that grow with traffic are in [`crate::tables`].
+
+use crate::tables::Table;
 
 /// Number of hash slots per home. An agent's slot is a hash modulo this number. Changing the number
 /// would move agents to other slots, so it must never change.
@@ -117,10 +121,6 @@ pub const DETECTOR_ENTITY_BYTES_MAX: usize = 64;
 pub const ACTORS_PER_GROUP_MAX: usize = 16_384;
 /// Idle time after which the leader evicts an agent from memory.
 pub const ACTOR_IDLE_MS: u64 = 60_000;
-/// Maximum memory of a partition's sessions. A short conversation uses about 1 KB, and the longest
-/// 38 KB plus its task scope. Beyond this limit, sessions are evicted and their further actions are
-/// blocked.
-pub const SESSIONS_BYTES_MAX: usize = 160 * 1024 * 1024;
 /// Idle time after which a partition deletes the state of an agent's session (30 days).
 pub const SESSION_IDLE_S: u64 = 30 * 86_400;
 
@@ -134,12 +134,6 @@ pub const STALE_RETRIES_MAX: u32 = 3;
 
 /// Maximum time for which a partition stores a client-chosen request id to detect retries.
 pub const IDEMPOTENCY_WINDOW_MS: u64 = 3_600_000;
-/// Maximum number of request ids that a partition stores (about 150 B each, so 160 MB in memory and
-/// 53 MB in a snapshot). When the table is full, ids are evicted from the tenant that has the most.
-pub const IDEMPOTENCY_ENTRIES_MAX: usize = 1_048_576;
-/// Maximum number of requests to quarantine, restrict or release an agent that a partition stores
-/// to detect retries. They are stored separately from the request ids of actions.
-pub const HOLD_DEDUP_ENTRIES_MAX: usize = 16_384;
 /// Maximum amount by which the timestamp inside a request id may be ahead of the time in the
 /// partition's log. An id that is further ahead is treated as if it had been issued at the log's
 /// current time.
@@ -158,9 +152,6 @@ pub const LIMIT_NAMES_MAX: usize = 64;
 pub const TOOL_PATTERNS_MAX: usize = 256;
 /// Maximum number of limits that can match one action.
 pub const LIMITS_MATCHING_MAX: usize = 16;
-/// Maximum number of leases that a partition tracks (about 210 B each). Granted leases and received
-/// leases are counted separately. Each tenant may use only its fair share of this maximum.
-pub const LEASES_MAX: usize = 65_536;
 /// Maximum number of concurrent lease prefetches per leader (a few KB each). A prefetch requests a
 /// lease before any action needs it. Each tenant is limited to its fair share. If a prefetch is
 /// skipped, the leader requests the lease later, when an action needs it or during a lease scan.
@@ -193,16 +184,8 @@ pub const REFUSALS_TENANTS_MAX: usize = 256;
 pub const REFUSALS_PAGE_MAX: usize = 1_000;
 /// Maximum number of alarms that a node stores (about 300 B each). A new alarm evicts the oldest.
 pub const ALARMS_MAX: usize = 1_024;
-/// Maximum number of limit counters per partition (about 110 B each, 115 MB in total; a rolling
-/// window uses up to 600 B). Each tenant is limited to its fair share.
-pub const COUNTERS_PER_GROUP_MAX: usize = 1_048_576;
-/// Maximum number of open reservations per agent.
-pub const RESERVATIONS_PER_AGENT_MAX: usize = 4_096;
 /// Maximum number of open reservations per verified user of an agent.
 pub const RESERVATIONS_PER_USER_MAX: usize = 64;
-/// Maximum number of open reservations per partition (up to 1.6 KB each, 26 MB in total). Each
-/// tenant is limited to its fair share.
-pub const RESERVATIONS_PER_GROUP_MAX: usize = 16_384;
 /// Maximum lifetime of a reservation.
 pub const RESERVATION_TTL_S_MAX: u64 = 3_600;
 /// Grace period for settling an expired reservation. During this period, a late settlement replaces
@@ -215,11 +198,6 @@ pub const APPROVALS_PENDING_PER_USER_MAX: usize = 16;
 pub const APPROVALS_PER_USER_HOUR_MAX: usize = 64;
 /// Maximum number of approver groups in one rule, API key, grant or channel.
 pub const APPROVER_GROUPS_MAX: usize = 16;
-/// Maximum number of approvals that a partition stores, including finished approvals (about 900 B
-/// each, 60 MB in total). Each tenant is limited to its fair share.
-pub const APPROVALS_PER_GROUP_MAX: usize = 65_536;
-/// Maximum number of approvals that a partition stores for one agent, including finished approvals.
-pub const APPROVALS_PER_AGENT_MAX: usize = 24_576;
 /// Default lifetime of an approval.
 pub const APPROVAL_TTL_S_DEFAULT: u64 = 3_600;
 /// Maximum lifetime of an approval (30 days).
@@ -231,11 +209,6 @@ pub const APPROVAL_RETENTION_S: u64 = 3_600;
 pub const REASON_BYTES_MAX: usize = 1_024;
 /// Maximum number of approvals in one page of results.
 pub const APPROVALS_PAGE_MAX: usize = 200;
-/// Maximum number of approved targets that a partition stores (about 400 B each). When the table is
-/// full, a tenant with the most targets loses the one that expires first.
-pub const APPROVED_TARGETS_PER_GROUP_MAX: usize = 524_288;
-/// Like [`APPROVED_TARGETS_PER_GROUP_MAX`], for the targets that observe mode proposes.
-pub const PROPOSED_TARGETS_PER_GROUP_MAX: usize = 131_072;
 /// Maximum number of targets of an action that approved targets can cover.
 pub const TARGETS_PER_ACTION_MAX: usize = 32;
 /// Default lifetime of an approved target other than an address, and the lifetime of a proposal.
@@ -379,17 +352,6 @@ pub const SEARCH_SEGMENTS_MAX: usize = 1_024;
 /// Maximum size of a partition's records that have been applied but not yet written to audit
 /// segments. Beyond this limit, the node rejects new actions.
 pub const AUDIT_TAIL_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// Maximum number of agents whose history a partition stores (about 640 B each, 84 MB in total).
-/// Beyond this limit, idle agents are evicted from the tenant that has the most agents, and they
-/// are treated as new if they return. Agents that are under a hold or terminated are never evicted.
-pub const AGENTS_PER_GROUP_MAX: usize = 131_072;
-/// Absolute maximum number of agents in a partition's agent table. The table can grow beyond
-/// [`AGENTS_PER_GROUP_MAX`] only because agents that are under a hold or terminated are never
-/// evicted. A tenant that exceeds its fair share of this maximum cannot add new agents.
-pub const AGENTS_PER_GROUP_HARD_MAX: usize = 2 * AGENTS_PER_GROUP_MAX;
-/// Maximum number of users and sessions with a risk profile of their own in a partition. Each takes
-/// about 250 bytes. Beyond a tenant's fair share, an action that needs a new entry is blocked.
-pub const OFFENDERS_PER_GROUP_MAX: usize = 262_144;
 /// Depth of the binary tree from which each data subject's encryption key is derived.
 ///
 /// Erasing a subject deletes the stored tree node that its key is derived from. To keep the keys of
@@ -458,7 +420,7 @@ const _: () = {
     assert!(CLIENT_RETRY_MS_MAX < IDEMPOTENCY_WINDOW_MS && REQUEST_SKEW_MAX_MS < CLIENT_RETRY_MS_MAX);
     // At 15,000 decisions per second, a partition must still store each request id for as long as
     // SDKs retry it.
-    assert!(IDEMPOTENCY_ENTRIES_MAX as u64 > 15_000 * CLIENT_RETRY_MS_MAX / 1_000);
+    assert!(Table::RequestIds.spec().capacity as u64 > 15_000 * CLIENT_RETRY_MS_MAX / 1_000);
     // The leader must be able to keep an agent in memory for every queued action, because each
     // action may belong to a different agent.
     assert!(ACTORS_PER_GROUP_MAX >= QUEUED_PER_GROUP_MAX);

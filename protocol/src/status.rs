@@ -9,6 +9,7 @@ use crate::detector::DetectorStatus;
 use crate::ids::GroupId;
 use crate::settings::privacy::PrivacyMode;
 use crate::settings::tiers::TierSchedule;
+use crate::tables::TableUsage;
 use crate::topology::home::{Home, HomeSpec, SurvivalGoal};
 use crate::topology::{MemberState, Topology};
 
@@ -171,6 +172,9 @@ pub struct PartitionStatus {
     /// Ids of the nodes in `reachable_replicas` that count towards fault tolerance. Their replica is
     /// running and has recent entries, and their disk and clock work.
     pub healthy_replicas: Vec<u64>,
+    /// The tables that are at least 80 % full. Only a leader reports them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tables: Vec<TableUsage>,
 }
 
 impl PartitionStatus {

@@ -295,9 +295,9 @@ pub const OBSERVED: &[(&str, &str)] = &[
 
 /// Constants that a run may override (knobs), each with its name and a description. Smaller values
 /// let a short run take snapshots, recycle write-ahead log (WAL) segments, stop the actors of idle
-/// agents, and trigger eviction.
+/// agents, and trigger eviction. In addition, the capacity of each table has a
+/// [knob](nethical_protocol::tables::Table::knob).
 pub const KNOBS: &[(&str, &str)] = &[
-    ("dedup.entries", "request ids that a partition retains; fixed when its log is created, and stored in snapshots"),
     ("dedup.window-ms", "log time for which a partition retains request ids; fixed when its log is created"),
     ("wal.segment-bytes", "WAL segment size; at least twice the largest entry (such as a bundle) with its header"),
     ("wal.mark-every", "WAL batches between two writes of the log's high-water mark"),

@@ -360,7 +360,8 @@ mod tests {
                 }
             }
             for knob in plan.knobs.keys() {
-                let is_known = crate::catalog::KNOBS.iter().any(|(name, _)| name == knob);
+                let is_known = crate::catalog::KNOBS.iter().any(|(name, _)| name == knob)
+                    || nethical_protocol::tables::Table::ALL.iter().any(|table| table.knob() == knob);
                 assert!(is_known, "{}: {knob}", scenario.name);
             }
         }

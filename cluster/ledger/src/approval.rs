@@ -15,16 +15,14 @@ use imbl::OrdSet;
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::decision::ApprovalState;
 use nethical_protocol::ids::{KeyedId, Slot};
-use nethical_protocol::limits::{
-    APPROVAL_RETENTION_S, APPROVALS_PENDING_PER_USER_MAX, APPROVALS_PER_AGENT_MAX, APPROVALS_PER_GROUP_MAX,
-    APPROVALS_PER_USER_HOUR_MAX,
-};
+use nethical_protocol::limits::{APPROVAL_RETENTION_S, APPROVALS_PENDING_PER_USER_MAX, APPROVALS_PER_USER_HOUR_MAX};
 use nethical_protocol::sometimes;
+use nethical_protocol::tables::Table;
 
 use crate::agent::AgentKey;
 use crate::command::Requester;
 use crate::sessions::SessionKey;
-use crate::share::{Counts, FairMap, TenantOwned};
+use crate::share::{Counts, FairMap, TenantOwned, TenantShares};
 
 const SECOND_NS: u64 = 1_000_000_000;
 const HOUR_NS: u64 = 3_600 * SECOND_NS;
@@ -123,8 +121,8 @@ impl Approvals {
             // This count is complete, because approvals are retained for more than an hour.
             recent += usize::from(now_ns.saturating_sub(approval.at_ns) < HOUR_NS);
         }
-        self.entries.tenants().admits(requester.agent.tenant, APPROVALS_PER_GROUP_MAX)
-            && self.by_agent.count_of(&requester.agent) < APPROVALS_PER_AGENT_MAX
+        self.entries.tenants().admits(requester.agent.tenant, Table::Approvals.capacity())
+            && self.by_agent.count_of(&requester.agent) < Table::AgentApprovals.capacity()
             && pending < APPROVALS_PENDING_PER_USER_MAX
             && recent < APPROVALS_PER_USER_HOUR_MAX
     }
@@ -135,6 +133,16 @@ impl Approvals {
         index_entries.filter_map(|&(requester, leaf_index)| {
             Some((leaf_index, self.entries.get(&ApprovalKey { slot: requester.agent.slot, leaf_index })?))
         })
+    }
+
+    /// Returns the number of approvals of each tenant.
+    pub(crate) fn tenants(&self) -> &TenantShares {
+        self.entries.tenants()
+    }
+
+    /// Returns the number of approvals of each agent.
+    pub(crate) fn by_agent(&self) -> &Counts<AgentKey> {
+        &self.by_agent
     }
 
     /// Returns the approval with this key.

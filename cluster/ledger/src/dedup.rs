@@ -31,9 +31,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use imbl::{OrdMap, OrdSet};
 
 use nethical_protocol::ids::{GroupId, KeyedId, Slot};
-use nethical_protocol::limits::{
-    CLIENT_RETRY_MS_MAX, HOLD_DEDUP_ENTRIES_MAX, IDEMPOTENCY_ENTRIES_MAX, IDEMPOTENCY_WINDOW_MS,
-};
+use nethical_protocol::limits::{CLIENT_RETRY_MS_MAX, IDEMPOTENCY_WINDOW_MS};
+use nethical_protocol::tables::Table;
 use nethical_protocol::{always, probe, sometimes};
 
 use crate::command::RequestKey;
@@ -66,7 +65,7 @@ pub struct DedupBounds {
 
 impl Default for DedupBounds {
     fn default() -> Self {
-        let entries_max = probe::knob("dedup.entries", IDEMPOTENCY_ENTRIES_MAX as u64) as usize;
+        let entries_max = Table::RequestIds.capacity();
         Self { entries_max, window_ms: probe::knob("dedup.window-ms", IDEMPOTENCY_WINDOW_MS) }
     }
 }
@@ -75,7 +74,7 @@ impl DedupBounds {
     /// Returns the bounds of the deduplication table for commands that place or lift holds. That
     /// table is separate, so decision requests cannot fill it.
     pub fn for_holds() -> Self {
-        Self { entries_max: HOLD_DEDUP_ENTRIES_MAX, ..Self::default() }
+        Self { entries_max: Table::HoldRequestIds.capacity(), ..Self::default() }
     }
 }
 
@@ -301,6 +300,11 @@ impl Dedup {
                 .filter(move |record| record.issued_at_ms > low_water_ms)
                 .filter_map(|record| record.slot)
         })
+    }
+
+    /// Returns the number of records of each tenant.
+    pub(crate) fn shares(&self) -> &TenantShares {
+        &self.shares
     }
 
     /// Returns the number of records.

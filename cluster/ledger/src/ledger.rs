@@ -64,6 +64,7 @@ mod reserve;
 mod restore;
 mod review;
 mod rewind;
+mod table_usage;
 mod targets;
 mod transfer;
 mod verdict;

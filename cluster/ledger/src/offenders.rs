@@ -14,8 +14,9 @@
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{GroupId, KeyedId};
-use nethical_protocol::limits::{OFFENDERS_PER_GROUP_MAX, SESSION_IDLE_S};
+use nethical_protocol::limits::SESSION_IDLE_S;
 use nethical_protocol::probe;
+use nethical_protocol::tables::Table;
 
 use crate::agent::quarantine::RuleCounters;
 use crate::agent::risk::{Assessment, RiskProfile};
@@ -118,7 +119,7 @@ impl OffenderTable {
     /// Returns `true` if the requester is stored, or its tenant has room for it.
     pub fn has_room(&self, requester: &Requester) -> bool {
         self.entries.contains_key(requester)
-            || self.entries.tenants().admits(requester.agent.tenant, OFFENDERS_PER_GROUP_MAX)
+            || self.entries.tenants().admits(requester.agent.tenant, Table::RiskProfiles.capacity())
     }
 
     /// Returns the strictest verdict of the automatic holds on an action's user and on its session. A

@@ -36,7 +36,8 @@ use nethical_protocol::sha256::Sha256;
 use nethical_protocol::control::{KeyPart, LimitOwner, LimitUpdate, Overrun};
 use nethical_protocol::decision::LimitMode;
 use nethical_protocol::ids::{KeyedId, LimitNumber};
-use nethical_protocol::limits::{COUNTERS_PER_GROUP_MAX, LIMITS_MATCHING_MAX};
+use nethical_protocol::limits::LIMITS_MATCHING_MAX;
+use nethical_protocol::tables::Table;
 
 use crate::command::{ActorKeys, CostV1};
 use crate::outcome::{QuotaV1, SettledQuotaV1};
@@ -339,7 +340,7 @@ impl Quota {
 
     /// Returns `true` if there is room for another counter of this tenant.
     fn admits_counter(&self, tenant: KeyedId) -> bool {
-        self.buckets.tenants().admits(tenant, COUNTERS_PER_GROUP_MAX)
+        self.buckets.tenants().admits(tenant, Table::Counters.capacity())
     }
 
     /// Makes the budgets that would deny an observed action count it, because the units are really
@@ -536,7 +537,7 @@ mod tests {
         quota.commit(quota_check, true);
         assert_eq!(quota.buckets.len(), 2);
         let key = *quota.buckets.keys().next().expect("two counters");
-        let others = (0..COUNTERS_PER_GROUP_MAX as u64 / 2)
+        let others = (0..Table::Counters.capacity() as u64 / 2)
             .map(|created_rev| BucketKey { created_rev: ControlRevision(9 + created_rev), ..key });
         others.for_each(|key| drop(quota.buckets.insert(key, Bucket::Lifetime { spent: 1 })));
         let quota_check = quota.check(&subject(2), &costs, 8);

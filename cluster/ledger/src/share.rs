@@ -40,6 +40,13 @@ impl TenantShares {
         self.total
     }
 
+    /// Returns the tenant that holds the most permits, or `None` if the table is empty.
+    pub fn largest(&self) -> Option<KeyedId> {
+        let (size_class, _) = *self.by_size.last()?;
+        let candidates = self.by_size.range((size_class, KeyedId::NONE)..).map(|(_, tenant)| *tenant);
+        candidates.max_by_key(|tenant| self.permits_of(*tenant))
+    }
+
     /// Returns `true` if the tenant may take another permit from a table with a capacity of
     /// `capacity`. It may do so while the number of permits that it holds is less than the number
     /// of free permits.
@@ -107,6 +114,11 @@ impl<Owner> Default for Counts<Owner> {
 impl<Owner: Ord> Counts<Owner> {
     pub fn count_of(&self, owner: &Owner) -> usize {
         self.0.get(owner).copied().unwrap_or(0)
+    }
+
+    /// Returns the owner that has the most items, and their number.
+    pub fn largest(&self) -> Option<(&Owner, usize)> {
+        self.0.iter().map(|(owner, count)| (owner, *count)).max_by_key(|(_, count)| *count)
     }
 
     pub fn add(&mut self, owner: Owner) {

@@ -10,7 +10,7 @@
 use imbl::OrdSet;
 
 use nethical_protocol::ids::KeyedId;
-use nethical_protocol::limits::{APPROVED_TARGETS_PER_GROUP_MAX, PROPOSED_TARGETS_PER_GROUP_MAX};
+use nethical_protocol::tables::Table;
 
 use crate::agent::AgentKey;
 use crate::command::{RecordPosition, TargetAuthor};
@@ -198,8 +198,8 @@ pub struct Targets {
 impl Default for Targets {
     fn default() -> Self {
         Self {
-            approved: TargetTable::new(APPROVED_TARGETS_PER_GROUP_MAX),
-            proposed: TargetTable::new(PROPOSED_TARGETS_PER_GROUP_MAX),
+            approved: TargetTable::new(Table::ApprovedTargets.capacity()),
+            proposed: TargetTable::new(Table::ProposedTargets.capacity()),
         }
     }
 }

@@ -27,6 +27,7 @@ use nethical_protocol::decision::{
 use nethical_protocol::detector::DetectorFailure;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId, LimitNumber, LogId};
+use nethical_protocol::tables::Table;
 use nethical_protocol::taxonomy::ClassifiedFinding;
 
 use crate::control::state::view::ControlView;
@@ -393,10 +394,13 @@ fn describe_reason(view: &ControlView, decision: &DecisionLeaf, kind: u8, number
             ("cost-above-cap", format!("{detail}; waiting will not help"))
         }
         reason::COUNTERS_FULL => {
+            let is_leased = view.limit(limit).is_some_and(|spec| view.is_shared(spec));
+            let table = if is_leased { Table::Leases } else { Table::Counters };
             let detail = format!(
-                "limit `{}` cannot track this action: it needs a new usage counter, but the tenant \
-                has too many counters",
-                view.limit_name(limit)
+                "limit `{}` cannot track this action, because the tenant's share of the table `{}` is full; {}",
+                view.limit_name(limit),
+                table.as_str(),
+                table.remedy()
             );
             ("counters-full", detail)
         }
@@ -407,8 +411,8 @@ fn describe_reason(view: &ControlView, decision: &DecisionLeaf, kind: u8, number
         }
         reason::RISK_TIER => ("risk", format!("the risk tier is {}", RiskTier::ALL[(number as usize).min(3)].as_str())),
         reason::RESERVATIONS_FULL => {
-            let detail = "there are too many open reservations; settle or release some, or make fewer calls at once";
-            ("reservations-full", detail.to_owned())
+            let remedy = Table::Reservations.remedy();
+            ("reservations-full", format!("the user, agent or tenant has too many open reservations; {remedy}"))
         }
         reason::SESSION_EVICTED => {
             let detail = "the history of this session was evicted from a full session table, so its actions cannot \
@@ -429,9 +433,11 @@ fn describe_reason(view: &ControlView, decision: &DecisionLeaf, kind: u8, number
             ("automatic-hold", detail.to_owned())
         }
         reason::OFFENDERS_FULL => {
-            let detail = "too many users and sessions have violations, so this one gets no risk history or \
-                automatic hold; lift old holds, and name the user instead of only a session";
-            ("offenders-full", detail.to_owned())
+            let detail = format!(
+                "too many users and sessions have violations, so this one gets no risk history or automatic hold; {}",
+                Table::RiskProfiles.remedy()
+            );
+            ("offenders-full", detail)
         }
         reason::DETECTOR_FAILED => {
             let cause =
@@ -444,9 +450,12 @@ fn describe_reason(view: &ControlView, decision: &DecisionLeaf, kind: u8, number
         ),
         reason::APPROVAL_OPENED => return None,
         reason::APPROVALS_FULL => {
-            let detail = "there are too many approval requests; wait until some are resolved. Actions without a user or \
-                a session share one allowance, so name the user if there is one";
-            ("approvals-full", detail.to_owned())
+            let detail = format!(
+                "there are too many approval requests; {}. Actions without a user or a session share one allowance, \
+                 so name the user if there is one",
+                Table::Approvals.spec().remedy
+            );
+            ("approvals-full", detail)
         }
         reason::APPROVED => (Reason::APPROVED, format!("the required approval was granted (audit record {number})")),
         reason::APPROVED_TARGETS => (Reason::APPROVED_TARGET, "approved targets cover this action".to_owned()),

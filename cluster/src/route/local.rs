@@ -21,6 +21,7 @@ use nethical_protocol::decision::{Decision, ItemAnswer};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;
+use nethical_protocol::tables::Table;
 
 use crate::audit::proofs::publish;
 use crate::audit::signing;
@@ -386,8 +387,11 @@ fn decision_from_leaf(
 
 /// Returns the error for an action of a new agent whose tenant has no capacity for more agents.
 pub(super) fn agent_capacity_error() -> Problem {
-    let detail = "the partition cannot add another agent for this tenant, because too many of the tenant's agents \
-        are under a hold, are terminated, or were denied in the last hour; release some of them";
+    let detail = format!(
+        "the partition cannot add another agent for this tenant, because too many of the tenant's agents are under a \
+         hold, are terminated, or were denied in the last hour; {}",
+        Table::Agents.remedy()
+    );
     Problem::new(Code::TooManyAgents, detail)
 }
 

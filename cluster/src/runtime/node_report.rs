@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nethical_protocol::detector::DetectorStatus;
+use nethical_protocol::tables::TableUsage;
 
 use crate::runtime::message::message;
 use crate::runtime::peers::NodeHealthV1;
@@ -76,6 +77,8 @@ message! {
         /// Node ids of the voters that lack entries from several seconds ago. Only the leader fills
         /// this in.
         pub lagging: Vec<u64>,
+        /// The tables that need a warning. Only the leader of a partition fills this in.
+        pub tables: Vec<TableUsage>,
     }
 }
 

@@ -1,5 +1,5 @@
-//! Computes the metrics for approvals, holds and nearly exhausted budgets in the partitions that
-//! this node leads.
+//! Computes the metrics for approvals, holds, nearly exhausted budgets and the fill level of tables in
+//! the partitions that this node leads.
 //!
 //! Computing a metric scans a whole table of a partition's ledger while holding the ledger's lock.
 //! To limit contention, the scans run infrequently and pause after each table. A Prometheus scrape
@@ -20,11 +20,16 @@ use nethical_ledger::quota::budget_state::budget_state;
 use nethical_protocol::api::BudgetState;
 use nethical_protocol::control::LimitKind;
 use nethical_protocol::decision::ApprovalState;
+use nethical_protocol::tables::Table;
 
-use crate::telemetry::metrics::{APPROVALS_OLDEST_SECONDS, APPROVALS_WAITING, BUDGETS, HOLDS, QUARANTINED_AGENTS};
+use crate::telemetry::metrics::{
+    APPROVALS_OLDEST_SECONDS, APPROVALS_WAITING, BUDGETS, HOLDS, QUARANTINED_AGENTS, TABLE_FILL_RATIO,
+};
 
 /// Interval between metric updates.
 const INTERVAL: Duration = Duration::from_secs(30);
+/// Interval between updates of the tables' fill levels, which need no scan.
+const TABLES_INTERVAL: Duration = Duration::from_secs(2);
 /// Ratio of the pause after a scan to the time that the scan held the ledger lock. For example, a
 /// scan of 1 ms is followed by a pause of 200 ms.
 const PAUSE_FACTOR: u32 = 200;
@@ -33,11 +38,30 @@ const PAUSE_FACTOR: u32 = 200;
 pub async fn update(stats: Arc<Stats>) {
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let led_replicas: Vec<_> =
-            stats.replicas.partitions().into_iter().filter(|replica| replica.leader_state().is_some()).collect();
+        let led_replicas = led_replicas(&stats);
         count_approvals_and_holds(&stats, &led_replicas).await;
         count_budgets(&stats, &led_replicas).await;
     }
+}
+
+/// Updates the fill levels of the tables periodically until the node stops.
+pub async fn update_tables(stats: Arc<Stats>) {
+    loop {
+        tokio::time::sleep(TABLES_INTERVAL).await;
+        let led_replicas = led_replicas(&stats);
+        for table in Table::ALL {
+            let mut highest_ratio: f64 = 0.0;
+            for replica in &led_replicas {
+                let usage = scan_ledger(replica, |ledger| ledger.table_usage(table, |_| None)).await;
+                highest_ratio = highest_ratio.max(usage.percent().min(100) as f64 / 100.0);
+            }
+            gauge!(TABLE_FILL_RATIO, "table" => table.as_str()).set(highest_ratio);
+        }
+    }
+}
+
+fn led_replicas(stats: &Stats) -> Vec<Arc<PartitionReplica>> {
+    stats.replicas.partitions().into_iter().filter(|replica| replica.leader_state().is_some()).collect()
 }
 
 /// Runs `scan` while holding the ledger's lock, and then pauses in proportion to that time.

@@ -42,6 +42,7 @@ use nethical_protocol::decision::Verdict;
 use nethical_protocol::detector::DetectorFailure;
 use nethical_protocol::error::Code;
 use nethical_protocol::request::Mode;
+use nethical_protocol::tables::Table;
 use nethical_protocol::topology::MemberState;
 
 /// Metrics that `/metrics` always lists.
@@ -201,6 +202,9 @@ declare_metrics! {
     Gauge BUDGETS = "nethical_budget_counters",
         "Budget counters in partitions led by this node, by state: warning (at least 80% spent) or exhausted",
         zero("state" => ["warning", "exhausted"]);
+    Gauge TABLE_FILL_RATIO = "nethical_table_fill_ratio",
+        "Fill level of each table from 0 to 1, in the fullest of the partitions led by this node",
+        zero("table" => Table::ALL.map(Table::as_str));
     Gauge QUEUE_DEPTH = "nethical_queue_depth",
         "Items per queue: actions waiting at leaders, commands not yet proposed, and records not yet in segments",
         zero("queue" => ["actions", "proposals", "segment_writer"]);

@@ -291,7 +291,7 @@ pub const SCENARIOS: &[Scenario] = &[
         ],
         bounds: Bounds { unanswered_max: u64::MAX, ..DEFAULT_BOUNDS },
         build: |seed| {
-            let builder = PlanBuilder::three_nodes(seed).knob("dedup.entries", 40);
+            let builder = PlanBuilder::three_nodes(seed).knob("table.request_ids", 40);
             let builder = builder.workload(|workload| {
                 workload.clients = 12;
                 workload.repeat_permille = 300;

@@ -27,7 +27,7 @@
 //! not modify the state, so dry runs can use it too. This module applies the effects of a decision.
 
 use nethical_protocol::decision::AgentStatus;
-use nethical_protocol::limits::SESSIONS_BYTES_MAX;
+use nethical_protocol::tables::Table;
 use nethical_protocol::{probe, sometimes};
 
 use super::Ledger;
@@ -120,9 +120,10 @@ impl Ledger {
     fn store_session(&mut self, decide: &DecideV1, decided: &DecidedV1) {
         self.sessions.record(self.now_ns, decide, decided, self.next_leaf);
         self.sessions.sweep(self.now_ns, SWEPT_PER_DECISION);
-        if self.sessions.bytes() > SESSIONS_BYTES_MAX {
+        if self.sessions.bytes() > Table::Sessions.capacity() {
             let open = self.approvals.iter().filter(|(_, approval)| approval.state.is_open());
-            self.sessions.evict(SESSIONS_BYTES_MAX, &open.map(|(_, approval)| approval.session_key()).collect());
+            self.sessions
+                .evict(Table::Sessions.capacity(), &open.map(|(_, approval)| approval.session_key()).collect());
         }
     }
 

@@ -3,8 +3,8 @@
 //! Obsolete state is removed by a *sweep*, which inspects a few table entries at a time.
 
 use nethical_protocol::ids::ControlRevision;
-use nethical_protocol::limits::AGENTS_PER_GROUP_MAX;
 use nethical_protocol::sometimes;
+use nethical_protocol::tables::Table;
 
 use super::Ledger;
 use crate::agent::AgentKey;
@@ -116,7 +116,7 @@ impl Ledger {
     /// long time and have never had a hold, a denial or a violation. If the table is over capacity,
     /// this also evicts agents of the tenants that have the most agents.
     pub(super) fn sweep_agents(&mut self, count: usize) {
-        let is_full = self.agents.len() > AGENTS_PER_GROUP_MAX;
+        let is_full = self.agents.len() > Table::Agents.capacity();
         let count = if is_full { count.max(SWEPT_IF_FULL) } else { count };
         let now_ns = self.now_ns;
         self.agents_swept_to = self.agents.sweep(self.agents_swept_to, count, |key, agent, tenants| {

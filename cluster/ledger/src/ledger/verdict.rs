@@ -9,8 +9,9 @@ use std::cmp::Reverse;
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::KeyedId;
-use nethical_protocol::limits::{AGENTS_PER_GROUP_HARD_MAX, AGENTS_PER_GROUP_MAX, REASONS_MAX};
+use nethical_protocol::limits::REASONS_MAX;
 use nethical_protocol::sometimes;
+use nethical_protocol::tables::Table;
 
 use super::Ledger;
 use super::quarantine::Profiles;
@@ -139,7 +140,8 @@ impl Ledger {
     /// Returns `true` if the tenant may add an agent. This is `false` only if the table is full and
     /// the tenant has a very large number of agents that cannot be evicted.
     fn admits_agent(&self, tenant: KeyedId) -> bool {
-        self.agents.len() < AGENTS_PER_GROUP_MAX || self.agents.tenants().admits(tenant, AGENTS_PER_GROUP_HARD_MAX)
+        let capacity = Table::Agents.capacity();
+        self.agents.len() < capacity || self.agents.tenants().admits(tenant, 2 * capacity)
     }
 
     /// Computes the decision for an action whose evaluation is still valid. `quota_check` is the

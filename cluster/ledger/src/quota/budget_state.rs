@@ -10,7 +10,7 @@
 //! and reports the headroom to the children in every response.
 
 use nethical_protocol::api::BudgetState;
-use nethical_protocol::limits::COUNTERS_PER_GROUP_MAX;
+use nethical_protocol::tables::Table;
 
 use super::bucket::{CapacityCheck, Meter};
 use super::check::QuotaCheck;
@@ -116,7 +116,7 @@ impl Quota {
         let meter = limit.usable_meter(false, now_ns);
         let headroom = clamp_headroom(self.recorded_headroom(&key, now_ns).max(denied_cost.unwrap_or(0)), meter.cap());
         let can_store =
-            self.denials.contains_key(&key) || self.denials.tenants().admits(key.tenant, COUNTERS_PER_GROUP_MAX);
+            self.denials.contains_key(&key) || self.denials.tenants().admits(key.tenant, Table::Counters.capacity());
         // A headroom of 1 is the default, which needs no record.
         if headroom == 1 || meter.remaining(used) >= headroom {
             self.denials.remove(&key);

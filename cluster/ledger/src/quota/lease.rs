@@ -38,7 +38,8 @@
 use nethical_protocol::sha256::Sha256;
 
 use nethical_protocol::ids::{KeyedId, LimitNumber, Slot};
-use nethical_protocol::limits::{LEASES_MAX, SLOTS};
+use nethical_protocol::limits::SLOTS;
+use nethical_protocol::tables::Table;
 use nethical_protocol::{always, sometimes};
 
 use super::bucket::{CLOCK_SKEW_NS, CapacityCheck, Meter};
@@ -274,7 +275,8 @@ impl Leases {
 
     /// Returns `true` if the account does not exist and its tenant has no room for another account.
     pub fn is_full_for_account(&self, account_key: &(LeaseKey, u32)) -> bool {
-        !self.accounts.contains_key(account_key) && !self.accounts.tenants().admits(account_key.0.tenant, LEASES_MAX)
+        !self.accounts.contains_key(account_key)
+            && !self.accounts.tenants().admits(account_key.0.tenant, Table::Leases.capacity())
     }
 
     /// Handles a lease request for a non-refilling limit. This runs in the parent partition. It

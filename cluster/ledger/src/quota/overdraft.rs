@@ -32,8 +32,9 @@
 //! This module must not delay or deny any action, and must not spend units that an enforced limit
 //! could use.
 
-use nethical_protocol::limits::{LEASES_MAX, LIMITS_MATCHING_MAX};
+use nethical_protocol::limits::LIMITS_MATCHING_MAX;
 use nethical_protocol::sometimes;
+use nethical_protocol::tables::Table;
 
 use super::bucket::{CapacityCheck, Meter};
 use super::check::QuotaCheck;
@@ -121,7 +122,7 @@ impl Leases {
     /// Returns `true` if the lease cannot be stored, because it is new and its tenant has no room
     /// for another lease.
     pub(super) fn is_full_for_share(&self, lease: &LeaseKey) -> bool {
-        !self.shares.contains_key(lease) && !self.shares.tenants().admits(lease.tenant, LEASES_MAX)
+        !self.shares.contains_key(lease) && !self.shares.tenants().admits(lease.tenant, Table::Leases.capacity())
     }
 
     /// Spends `cost` units for an allowed action, even if the lease has too few.

@@ -14,13 +14,14 @@
 use std::collections::BTreeMap;
 
 use nethical_protocol::ids::{KeyedId, LimitNumber, Slot};
-use nethical_protocol::limits::{RESERVATIONS_PER_AGENT_MAX, RESERVATIONS_PER_GROUP_MAX, RESERVATIONS_PER_USER_MAX};
+use nethical_protocol::limits::RESERVATIONS_PER_USER_MAX;
 use nethical_protocol::sha256::Sha256;
+use nethical_protocol::tables::Table;
 
 use crate::agent::AgentKey;
 use crate::command::{BillingV1, CostV1, RequestKey, Requester};
 use crate::quota::check::ReservedUnits;
-use crate::share::{Counts, FairMap, TenantOwned};
+use crate::share::{Counts, FairMap, TenantOwned, TenantShares};
 
 /// A placeholder MAC for expired reservations. The deduplication table normally stores the MAC of
 /// the settlement, but an expired reservation has no settlement. The probability that a real MAC
@@ -103,8 +104,8 @@ pub struct Reservations {
 impl Reservations {
     /// Returns `true` if the agent and its tenant have room for another reservation.
     pub fn has_capacity(&self, agent: &AgentKey) -> bool {
-        self.entries.tenants().admits(agent.tenant, RESERVATIONS_PER_GROUP_MAX)
-            && self.by_agent.count_of(agent) < RESERVATIONS_PER_AGENT_MAX
+        self.entries.tenants().admits(agent.tenant, Table::Reservations.capacity())
+            && self.by_agent.count_of(agent) < Table::AgentReservations.capacity()
     }
 
     /// Returns `true` if the requester has as many reservations as one user may have.
@@ -116,7 +117,17 @@ impl Reservations {
     /// but can still be settled. The check uses half of the table's capacity, so that overdue
     /// reservations always leave room for new ones.
     pub fn may_keep_overdue(&self, tenant: KeyedId) -> bool {
-        self.entries.tenants().admits(tenant, RESERVATIONS_PER_GROUP_MAX / 2)
+        self.entries.tenants().admits(tenant, Table::Reservations.capacity() / 2)
+    }
+
+    /// Returns the number of reservations of each tenant.
+    pub(crate) fn tenants(&self) -> &TenantShares {
+        self.entries.tenants()
+    }
+
+    /// Returns the number of live reservations of each agent.
+    pub(crate) fn by_agent(&self) -> &Counts<AgentKey> {
+        &self.by_agent
     }
 
     /// Returns a reservation, whether it is live or overdue.

@@ -5,9 +5,8 @@ use nethical_ledger::command::{ApprovalDecisionV1, HeaderV1, VerdictOrAllow};
 use nethical_ledger::outcome::{OutcomeV1, ReasonV1};
 use nethical_protocol::control::ControlUpdate;
 use nethical_protocol::decision::Verdict;
-use nethical_protocol::limits::{
-    APPROVAL_RETENTION_S, APPROVALS_PENDING_PER_USER_MAX, APPROVALS_PER_GROUP_MAX, APPROVALS_PER_USER_HOUR_MAX,
-};
+use nethical_protocol::limits::{APPROVAL_RETENTION_S, APPROVALS_PENDING_PER_USER_MAX, APPROVALS_PER_USER_HOUR_MAX};
+use nethical_protocol::tables::Table;
 use proptest::prelude::*;
 
 use crate::bench::{Bench, SECOND_NS, id};
@@ -144,7 +143,7 @@ proptest! {
             bench.apply(HeaderV1::Tick);
             let known = approvals.iter().filter(|one| !one.is_forgotten(bench.now_ns)).count();
             prop_assert_eq!(bench.ledger.approvals().count(), known);
-            prop_assert!(known <= APPROVALS_PER_GROUP_MAX);
+            prop_assert!(known <= Table::Approvals.capacity());
         }
     }
 }

@@ -9,10 +9,8 @@ use nethical_protocol::action::ActionKind;
 use nethical_protocol::control::{ControlUpdate, LimitKind, LimitUpdate};
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{KeyedId, LimitNumber};
-use nethical_protocol::limits::{
-    APPROVALS_PENDING_PER_USER_MAX, OFFENDERS_PER_GROUP_MAX, RESERVATIONS_PER_USER_MAX, SESSION_IDLE_S,
-    SESSIONS_BYTES_MAX,
-};
+use nethical_protocol::limits::{APPROVALS_PENDING_PER_USER_MAX, RESERVATIONS_PER_USER_MAX, SESSION_IDLE_S};
+use nethical_protocol::tables::Table;
 
 use crate::bench::{Bench, SECOND_NS, id, limit};
 
@@ -72,7 +70,7 @@ fn any_action_keeps_a_session_from_expiring() {
 fn a_full_table_blocks_evicted_sessions_and_admits_new_ones() {
     let mut bench = Bench::ready();
     // A session with 513 tainted words needs a Bloom filter, and takes more than 12 KiB.
-    let customers = SESSIONS_BYTES_MAX / (12 * 1024);
+    let customers = Table::Sessions.capacity() / (12 * 1024);
     for customer in 0..customers {
         bench.now_ns += 10 * SECOND_NS;
         assert_eq!(bench.decide(observation(&bench, customer, 513)).verdict, Verdict::Allow);
@@ -190,7 +188,7 @@ fn a_first_violation_weighs_less_in_a_long_session() {
 #[test]
 fn a_full_table_keeps_its_offenders_and_spares_the_other_users() {
     let mut bench = Bench::ready();
-    let capacity = OFFENDERS_PER_GROUP_MAX / 2;
+    let capacity = Table::RiskProfiles.capacity() / 2;
     for customer in 0..capacity {
         attempt(&mut bench, customer, Verdict::Block, |_| {});
     }

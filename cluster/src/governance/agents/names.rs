@@ -25,8 +25,8 @@ use nethical_ledger::agent::AgentKey;
 use nethical_ledger::subject::SubjectId;
 use nethical_protocol::control::HoldScope;
 use nethical_protocol::ids::{GroupId, KeyedId, NodeId, Slot};
-use nethical_protocol::limits::AGENTS_PER_GROUP_MAX;
 use nethical_protocol::sometimes;
+use nethical_protocol::tables::Table;
 
 use crate::audit::reader::decrypt_body::{self, DecryptedBody};
 use crate::control::state::view::ControlView;
@@ -183,7 +183,7 @@ pub async fn run(agents: Arc<Agents>, replica: Arc<PartitionReplica>) {
     let mut pruned_at = clock.now();
     while !replica.has_retired() {
         clock.tick(POLL_INTERVAL).await;
-        let is_over_capacity = agents.agent_names.stored_count(replica.group.id()) > AGENTS_PER_GROUP_MAX;
+        let is_over_capacity = agents.agent_names.stored_count(replica.group.id()) > Table::Agents.capacity();
         if is_over_capacity || clock.now().saturating_sub(pruned_at) >= PRUNE_INTERVAL {
             prune(&agents, &replica);
             pruned_at = clock.now();

@@ -7,6 +7,7 @@ use itertools::Itertools;
 use nethical_audit_store::damage::ONLY_REPLICA;
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::status::{ClusterStatus, Condition, Diagnosis, Level, NodeStatus, PartitionStatus};
+use nethical_protocol::tables::{Table, TableUsage};
 use nethical_protocol::time::rfc3339;
 use nethical_protocol::topology::MemberState;
 
@@ -85,6 +86,26 @@ impl<'a> Triage<'a> {
         self.status.warnings.iter().any(|warning| warning.contains(ONLY_REPLICA))
     }
 
+    /// Returns the nearly full tables, each with the number of its partition.
+    fn tables(&self) -> impl Iterator<Item = (u32, &TableUsage)> {
+        self.partitions.iter().flat_map(|group| group.tables.iter().map(|usage| (group.id, usage)))
+    }
+
+    /// Returns one warning for each kind of table, which describes the partition where it is fullest.
+    fn describe_tables(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for table in Table::ALL {
+            let affected: Vec<_> = self.tables().filter(|(_, usage)| usage.table == table).collect();
+            let Some((partition, usage)) = affected.iter().max_by_key(|(_, usage)| usage.percent()) else { continue };
+            let mut warning = usage.warning(*partition);
+            if affected.len() > 1 {
+                warning += &format!(" ({} partitions have this warning)", affected.len());
+            }
+            warnings.push(warning);
+        }
+        warnings
+    }
+
     fn is_control_leaderless(&self) -> bool {
         self.leaderless.iter().any(|group| GroupId(group.id) == GroupId::CONTROL)
     }
@@ -142,6 +163,8 @@ impl<'a> Triage<'a> {
             format!(", but {}", problem.caveat)
         } else if self.is_fully_healthy() && self.is_backup_failing() {
             format!(", but {BACKUP_OUTAGE}")
+        } else if let Some((_, usage)) = self.tables().find(|(_, usage)| usage.is_rejecting()) {
+            format!(", but the table `{}` is full, so some actions are blocked", usage.table.as_str())
         } else if unreplicated.len() == self.partitions.len() {
             ", but data is not replicated: if a node fails, agents must wait".to_owned()
         } else if homes.len() == 1 {
@@ -242,6 +265,7 @@ impl<'a> Triage<'a> {
             .chain(self.describe_unavailable())
             .chain(self.detector.iter().map(|problem| problem.detail.clone()))
             .chain(self.describe_under_replication())
+            .chain(self.describe_tables())
             .chain(self.status.outages.iter().cloned())
             .chain(self.status.warnings.iter().cloned())
             .chain(states)

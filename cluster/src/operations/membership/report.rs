@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nethical_protocol::ids::NodeId;
+use nethical_protocol::tables::{Table, TableUsage};
 use nethical_raft::group::{Group, Progress};
 
 use crate::audit::signing;
@@ -87,7 +88,7 @@ async fn test_disk(membership: &Membership) -> bool {
 }
 
 /// Describes a local replica, whose audit log has `leaves` records. Only a leader reports the lagging
-/// voters and the reason why the group is unavailable.
+/// voters, the nearly full tables and the reason why the group is unavailable.
 fn group_report(membership: &Membership, group: &Group, leaves: u64) -> GroupReportV1 {
     let progress = group.progress();
     let is_leader = membership.replicas.has_quorum(group);
@@ -106,7 +107,16 @@ fn group_report(membership: &Membership, group: &Group, leaves: u64) -> GroupRep
         voters,
         is_running,
         lagging,
+        tables: if is_leader { nearly_full_tables(membership, group) } else { Vec::new() },
     }
+}
+
+fn nearly_full_tables(membership: &Membership, group: &Group) -> Vec<TableUsage> {
+    let Some(replica) = membership.replicas.partition(group.id()) else { return Vec::new() };
+    let view = membership.control_cache.view();
+    let tenant_name = |id| view.tenant_by_id(id).map(|tenant| tenant.spec.tenant.clone());
+    let tables = Table::ALL.map(|table| replica.machine.lock().ledger.table_usage(table, tenant_name));
+    tables.into_iter().filter(TableUsage::needs_warning).collect()
 }
 
 /// If this node leads `group` but would currently refuse requests, returns the reason. The control

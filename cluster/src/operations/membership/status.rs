@@ -211,6 +211,7 @@ fn group_status(group: GroupId, desired: &[NodeId], reports: &[NodeReportV1]) ->
         term: most_current.term,
         applied: most_current.applied,
         leaves: most_current.leaves,
+        tables: most_current.tables.clone(),
         reachable_replicas: replicas
             .iter()
             .copied()
@@ -242,6 +243,7 @@ mod tests {
             voters,
             is_running: true,
             lagging: Vec::new(),
+            tables: Vec::new(),
         };
         let cosigner = String::new();
         let started_ms = 1;

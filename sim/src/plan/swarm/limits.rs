@@ -57,7 +57,7 @@ pub fn generate_knobs(rng: &mut ChaCha12Rng) -> BTreeMap<String, u64> {
     maybe_set("snapshot.keep-entries", 0.8, &[0, 4, 64]);
     maybe_set("snapshot.pinned-segments", 0.9, &[1, 2]);
     maybe_set("actor.idle-ms", 0.7, &[500, 2_000, 10_000]);
-    maybe_set("dedup.entries", 0.4, &[40, 150, 1_000]);
+    maybe_set("table.request_ids", 0.4, &[40, 150, 1_000]);
     maybe_set("dedup.window-ms", 0.3, &[15_000, 30_000]);
     maybe_set("seal.leaves", 0.5, &[256]);
     maybe_set("seal.sync-ms", 0.5, &[500, 2_000]);

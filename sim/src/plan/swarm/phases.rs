@@ -120,7 +120,7 @@ fn append_permanent_fault(plan: &mut Plan) {
 
     // These knobs make even a healthy cluster refuse requests.
     plan.knobs.remove("seal.lag-bytes");
-    plan.knobs.remove("dedup.entries");
+    plan.knobs.remove("table.request_ids");
 }
 
 fn next_fault_id(plan: &Plan) -> u32 {

@@ -9,6 +9,7 @@ use nethical_protocol::action::ActionKind;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::detector::{DetectorApi, DetectorFailure, DetectorOptions, DetectorStatus};
 use nethical_protocol::status::NodeFault;
+use nethical_protocol::tables::WhenFull;
 
 use super::*;
 
@@ -287,6 +288,29 @@ fn a_failing_backup_degrades_the_cluster() {
     let summary = "All agents are being governed, but the backup is not being updated";
     expect(&status, summary, Some("nethical backup status"), Degraded);
     assert_eq!(diagnose(&status).level, Level::L1);
+}
+
+#[test]
+fn every_nearly_full_table_gets_one_warning_with_its_remedy() {
+    for table in Table::ALL {
+        let with_usage = |used| {
+            let mut status = cluster(3, 2, &[]);
+            for (group, used) in status.groups[1..].iter_mut().zip([used, 80]) {
+                let tenant = Some("shop".to_owned());
+                group.tables = vec![TableUsage { table, used, capacity: 100, tenant }];
+            }
+            status
+        };
+
+        let details = expect(&with_usage(99), "All agents are being governed", None, Healthy);
+        let [warning] = &details[..] else { panic!("{details:?}") };
+        for part in ["partition 2", table.as_str(), "99 %", "tenant shop", table.spec().effect, table.spec().remedy] {
+            assert!(warning.contains(part), "{warning}");
+        }
+
+        let summary = diagnose(&with_usage(100)).summary;
+        assert_eq!(summary.contains(table.as_str()), table.spec().when_full == WhenFull::Reject, "{summary}");
+    }
 }
 
 /// Returns the status of a single node that has lost audit records.

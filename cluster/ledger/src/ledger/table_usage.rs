@@ -1,0 +1,72 @@
+//! Reports how full each of the [declared tables](nethical_protocol::tables) is.
+
+use nethical_protocol::ids::KeyedId;
+use nethical_protocol::tables::{Table, TableUsage};
+
+use super::Ledger;
+use crate::agent::AgentKey;
+use crate::share::{Counts, TenantShares};
+
+/// A table's fill level, as in [`TableUsage`], but with the tenant's keyed id.
+#[derive(Debug, Clone, Copy)]
+struct Fill {
+    used: usize,
+    capacity: usize,
+    tenant: Option<KeyedId>,
+}
+
+impl Fill {
+    /// Returns the fill level of a table that evicts entries.
+    fn of_all_tenants(shares: &TenantShares, capacity: usize) -> Self {
+        Self { used: shares.total(), capacity, tenant: shares.largest() }
+    }
+
+    /// Returns how much of its fair share the largest tenant uses. See [`TenantShares::admits`].
+    fn of_largest_tenant(shares: &TenantShares, capacity: usize) -> Self {
+        let tenant = shares.largest();
+        let used = tenant.map_or(0, |tenant| shares.permits_of(tenant));
+        let used_by_others = shares.total() - used;
+        Self { used, capacity: capacity.saturating_sub(used_by_others).div_ceil(2), tenant }
+    }
+
+    /// Returns the fill level of the agent that has the most entries.
+    fn of_largest_agent(counts: &Counts<AgentKey>, capacity: usize) -> Self {
+        match counts.largest() {
+            Some((agent, used)) => Self { used, capacity, tenant: Some(agent.tenant) },
+            None => Self { used: 0, capacity, tenant: None },
+        }
+    }
+
+    fn fuller(self, other: Self) -> Self {
+        if self.used * other.capacity >= other.used * self.capacity { self } else { other }
+    }
+}
+
+impl Ledger {
+    /// Returns how full a table is. `tenant_name` resolves the keyed id of its largest tenant.
+    ///
+    /// This visits at most the table's tenants or agents, but not its entries.
+    pub fn table_usage(&self, table: Table, tenant_name: impl Fn(KeyedId) -> Option<String>) -> TableUsage {
+        let capacity = table.capacity();
+        let fill = match table {
+            Table::Sessions => Fill { used: self.sessions.bytes(), capacity, tenant: None },
+            Table::RequestIds => Fill::of_all_tenants(self.dedup.shares(), self.dedup.bounds.entries_max),
+            Table::HoldRequestIds => Fill::of_all_tenants(self.hold_dedup.shares(), self.hold_dedup.bounds.entries_max),
+            Table::Agents => Fill::of_all_tenants(self.agents.tenants(), capacity),
+            Table::Counters => Fill::of_largest_tenant(self.quota.buckets.tenants(), capacity),
+            Table::Leases => {
+                let received = Fill::of_largest_tenant(self.quota.leases.shares.tenants(), capacity);
+                received.fuller(Fill::of_largest_tenant(self.quota.leases.accounts.tenants(), capacity))
+            }
+            Table::Reservations => Fill::of_largest_tenant(self.reservations.tenants(), capacity),
+            Table::AgentReservations => Fill::of_largest_agent(self.reservations.by_agent(), capacity),
+            Table::Approvals => Fill::of_largest_tenant(self.approvals.tenants(), capacity),
+            Table::AgentApprovals => Fill::of_largest_agent(self.approvals.by_agent(), capacity),
+            Table::ApprovedTargets => Fill::of_all_tenants(self.targets.approved.entries.tenants(), capacity),
+            Table::ProposedTargets => Fill::of_all_tenants(self.targets.proposed.entries.tenants(), capacity),
+            Table::RiskProfiles => Fill::of_largest_tenant(self.offenders.entries.tenants(), capacity),
+        };
+        let tenant = fill.tenant.and_then(tenant_name);
+        TableUsage { table, used: fill.used as u64, capacity: fill.capacity as u64, tenant }
+    }
+}

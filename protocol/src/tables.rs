@@ -1,0 +1,238 @@
+//! The tables that grow with traffic, each declared once with its capacity, what happens when it is
+//! full, and the remedy.
+//!
+//! Every partition has one of each table. The metric `nethical_table_fill_ratio`, the warning in
+//! `nethical status` and the error for a full table are all derived from these declarations.
+
+use serde::{Deserialize, Serialize};
+use serde_with::skip_serializing_none;
+use utoipa::ToSchema;
+
+use crate::probe;
+
+/// The fill level from which `nethical status` warns about a table, in percent. The alert in
+/// `deploy/alerts.yml` has the same threshold.
+pub const WARNING_PERCENT: u64 = 80;
+
+const MIB: usize = 1024 * 1024;
+/// The remedy for any table, because a partition is added for each node and an agent is in one partition.
+const SCALE_OUT: &str = "add nodes and divide the traffic among more agent ids";
+
+string_enum! {
+    /// What a full table does with a new entry.
+    pub enum WhenFull {
+        /// It evicts an old entry of the largest tenant, so a tenant may use all free capacity.
+        Evict = "evict",
+        /// It rejects the entry. A tenant may use at most as much capacity as remains free.
+        Reject = "reject",
+    }
+}
+
+/// The declaration of a table.
+#[derive(Debug, Clone, Copy)]
+pub struct TableSpec {
+    /// The capacity of the table in one partition, in `unit`. Use [`Table::capacity`] to enforce it.
+    pub capacity: usize,
+    /// What the capacity counts, as a plural noun.
+    pub unit: &'static str,
+    /// What the table does when it is full.
+    pub when_full: WhenFull,
+    /// What users see when the table is full.
+    pub effect: &'static str,
+    /// How to make room in this table in particular, as an imperative.
+    pub remedy: &'static str,
+}
+
+/// Defines [`Table`] from one declaration for each table.
+macro_rules! tables {
+    ($($(#[doc = $doc:literal])* $variant:ident = $name:literal { $($field:ident: $value:expr,)* })*) => {
+        string_enum! {
+            /// A table of a partition that grows with traffic.
+            pub enum Table { $($(#[doc = $doc])* $variant = $name,)* }
+        }
+
+        impl Table {
+            /// Returns the table's declaration.
+            pub const fn spec(self) -> TableSpec {
+                match self {
+                    $(Self::$variant => TableSpec { $($field: $value,)* },)*
+                }
+            }
+
+            /// Returns the name of the knob with which a simulation reduces the capacity.
+            pub const fn knob(self) -> &'static str {
+                match self {
+                    $(Self::$variant => concat!("table.", $name),)*
+                }
+            }
+        }
+    };
+}
+
+tables! {
+    /// The histories of sessions. A short conversation takes about 1 KB, and the longest 38 KB plus its
+    /// task scope.
+    Sessions = "sessions" {
+        capacity: 160 * MIB,
+        unit: "bytes",
+        when_full: WhenFull::Evict,
+        effect: "the least recently used sessions are evicted, and their further actions are blocked",
+        remedy: "reuse session ids",
+    }
+    /// The ids of recent requests, by which retries are detected. Each takes about 150 B.
+    RequestIds = "request_ids" {
+        capacity: 1_048_576,
+        unit: "ids",
+        when_full: WhenFull::Evict,
+        effect: "the oldest ids are evicted, and a late retry fails with `request-too-old`",
+        remedy: "retry sooner",
+    }
+    /// The ids of recent requests that placed or lifted a hold on one agent. Actions cannot fill this table.
+    HoldRequestIds = "hold_request_ids" {
+        capacity: 16_384,
+        unit: "ids",
+        when_full: WhenFull::Evict,
+        effect: "the oldest ids are evicted, and a late retry of a release fails with `request-too-old`",
+        remedy: "place one hold on a cohort or tenant instead of one on each agent",
+    }
+    /// The state of agents, about 640 B each. Agents that cannot be evicted may take twice the capacity.
+    Agents = "agents" {
+        capacity: 131_072,
+        unit: "agents",
+        when_full: WhenFull::Evict,
+        effect: "idle agents lose their risk score and baseline, and a new agent fails with `too-many-agents` if \
+            all others are under a hold, are terminated, or were denied in the last hour",
+        remedy: "release the stopped agents, and name conversations in `session` instead of in the agent id",
+    }
+    /// The usage counters of limits, about 110 B each, or up to 600 B for a rolling window.
+    Counters = "counters" {
+        capacity: 1_048_576,
+        unit: "counters",
+        when_full: WhenFull::Reject,
+        effect: "an action that needs a new counter is blocked with `counters-full`",
+        remedy: "remove a limit that has many keys or shorten its window",
+    }
+    /// The leases on shared limits, about 210 B each. Granted and received leases are counted separately.
+    Leases = "leases" {
+        capacity: 65_536,
+        unit: "leases",
+        when_full: WhenFull::Reject,
+        effect: "an action that needs a new lease is blocked with `counters-full`",
+        remedy: "add `agent` to the key of a limit that has many keys, so that it needs no leases",
+    }
+    /// The open reservations of all agents, up to 1.6 KB each.
+    Reservations = "reservations" {
+        capacity: 16_384,
+        unit: "reservations",
+        when_full: WhenFull::Reject,
+        effect: "the tenant's new reservations are blocked with `reservations-full`",
+        remedy: "settle or release each reservation when its call ends",
+    }
+    /// The open reservations of one agent, which may use all of this capacity.
+    AgentReservations = "agent_reservations" {
+        capacity: 4_096,
+        unit: "reservations",
+        when_full: WhenFull::Reject,
+        effect: "the agent's new reservations are blocked with `reservations-full`",
+        remedy: "settle or release each reservation when its call ends",
+    }
+    /// The approvals of all agents, including those that finished in the last hour. Each takes about 900 B.
+    Approvals = "approvals" {
+        capacity: 65_536,
+        unit: "approvals",
+        when_full: WhenFull::Reject,
+        effect: "the tenant's new escalations are blocked with `approvals-full`",
+        remedy: "answer the pending approvals or shorten `@approval_ttl`",
+    }
+    /// The approvals of one agent, which may use all of this capacity.
+    AgentApprovals = "agent_approvals" {
+        capacity: 24_576,
+        unit: "approvals",
+        when_full: WhenFull::Reject,
+        effect: "the agent's new escalations are blocked with `approvals-full`",
+        remedy: "answer the pending approvals or shorten `@approval_ttl`",
+    }
+    /// The approved targets, about 400 B each.
+    ApprovedTargets = "approved_targets" {
+        capacity: 524_288,
+        unit: "targets",
+        when_full: WhenFull::Evict,
+        effect: "the targets that expire first are evicted, and need approval again",
+        remedy: "permit common targets in the policy",
+    }
+    /// The targets that observe mode proposes, about 400 B each.
+    ProposedTargets = "proposed_targets" {
+        capacity: 131_072,
+        unit: "targets",
+        when_full: WhenFull::Evict,
+        effect: "the oldest proposals are evicted",
+        remedy: "approve or dismiss the proposals",
+    }
+    /// The risk profiles of users and sessions that have a violation or an automatic hold, about 250 B each.
+    RiskProfiles = "risk_profiles" {
+        capacity: 262_144,
+        unit: "profiles",
+        when_full: WhenFull::Reject,
+        effect: "the first violation of a user or session is blocked with `offenders-full`, but is not remembered",
+        remedy: "lift old automatic holds, and name the user instead of only a session",
+    }
+}
+
+impl Table {
+    /// Returns the capacity that partitions enforce. Only a simulation changes it.
+    #[inline]
+    pub fn capacity(self) -> usize {
+        probe::knob(self.knob(), self.spec().capacity as u64) as usize
+    }
+
+    /// Returns how to make room in the table, for errors and warnings.
+    pub fn remedy(self) -> String {
+        format!("{}, or {SCALE_OUT}", self.spec().remedy)
+    }
+}
+
+/// How full one table of a partition is.
+#[skip_serializing_none]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TableUsage {
+    /// The table.
+    pub table: Table,
+    /// The used capacity. If the table rejects entries when it is full, only the tenant or agent that has
+    /// the most is counted, because it is rejected first.
+    pub used: u64,
+    /// The value of `used` at which the table is full.
+    pub capacity: u64,
+    /// The tenant that uses the most.
+    pub tenant: Option<String>,
+}
+
+impl TableUsage {
+    /// Returns the fill level in percent, rounded down.
+    pub fn percent(&self) -> u64 {
+        self.used.saturating_mul(100).checked_div(self.capacity).unwrap_or(100)
+    }
+
+    /// Returns `true` if `nethical status` warns about the table.
+    pub fn needs_warning(&self) -> bool {
+        self.percent() >= WARNING_PERCENT
+    }
+
+    /// Returns `true` if the table is so full that actions are blocked.
+    pub fn is_rejecting(&self) -> bool {
+        self.table.spec().when_full == WhenFull::Reject && self.used >= self.capacity
+    }
+
+    /// Returns the warning for this table in the given partition.
+    pub fn warning(&self, partition: u32) -> String {
+        let Self { table, used, capacity, .. } = self;
+        let TableSpec { unit, effect, .. } = table.spec();
+        let tenant = self.tenant.as_ref().map(|name| format!(", mostly by tenant {name}")).unwrap_or_default();
+        format!(
+            "partition {partition}: the table `{}` is {} % full ({used} of {capacity} {unit} used{tenant}); when it is \
+             full, {effect}; {}",
+            table.as_str(),
+            self.percent(),
+            table.remedy()
+        )
+    }
+}
