@@ -141,7 +141,8 @@ impl Ledger {
     /// the tenant has a very large number of agents that cannot be evicted.
     fn admits_agent(&self, tenant: KeyedId) -> bool {
         let capacity = Table::Agents.capacity();
-        self.agents.len() < capacity || self.agents.tenants().admits(tenant, 2 * capacity)
+        // Eviction starts only once the table exceeds its capacity.
+        self.agents.len() <= capacity || self.agents.tenants().admits(tenant, 2 * capacity)
     }
 
     /// Computes the decision for an action whose evaluation is still valid. `quota_check` is the
