@@ -299,10 +299,8 @@ impl Quota {
         let (capacity_check, used, reset_ns) = if let Some(lease) = &lease {
             let share = self.leases.share(lease);
             let capacity_check = match mode {
+                _ if cost > 0 && self.leases.is_full_for_share(lease) => CapacityCheck::NoCounter,
                 LimitMode::Enforce => usable_meter.check_share(&share, claim, now_ns),
-                LimitMode::Shadow | LimitMode::Soft if cost > 0 && self.leases.is_full_for_share(lease) => {
-                    CapacityCheck::NoCounter
-                }
                 LimitMode::Shadow | LimitMode::Soft => usable_meter.check_with_overdraft(&share, claim, now_ns),
             };
             // The parent's report may be out of date, but the balance of this partition's lease is
@@ -335,6 +333,18 @@ impl Quota {
             is_overrun: false,
             lease,
             critical_reserve,
+        }
+    }
+
+    /// Removes a few expired leases for each lease that did not fit. Leases are otherwise swept only by
+    /// lease commands, which a full table prevents.
+    pub(crate) fn make_room_for_leases(&mut self, check: &QuotaCheck) {
+        for limit_check in &check.limit_checks {
+            if let Some(lease) = &limit_check.lease
+                && limit_check.capacity_check == CapacityCheck::NoCounter
+            {
+                self.sweep_leases(lease, check.now_ns);
+            }
         }
     }
 

@@ -99,6 +99,7 @@ impl Ledger {
         }
 
         self.quota.track_denials(&quota_check);
+        self.quota.make_room_for_leases(&quota_check);
         let prefetches =
             if is_allowed { self.quota.prefetches_for(&quota_check, decide.is_critical) } else { Vec::new() };
         let quota = self.quota.commit(quota_check, is_allowed);

@@ -18,6 +18,7 @@ mod script;
 mod sessions;
 mod shared_limits;
 mod show;
+mod tables;
 mod targets;
 mod transfer;
 mod updates;
