@@ -126,6 +126,10 @@ pub struct TenantSpec {
     pub time_zone: Option<String>,
     /// Map from tool aliases to the tools that they refer to. Default: none.
     pub tool_aliases: Option<BTreeMap<String, String>>,
+    /// Seconds without an action after which a session expires, so that its id starts a new history.
+    /// Default: 30 days.
+    #[schema(minimum = 60, maximum = 2592000)]
+    pub session_idle_s: Option<u64>,
 }
 
 impl TenantSpec {
@@ -418,6 +422,15 @@ pub struct TenantUpdate {
     pub tenant: KeyedId,
     /// How the tenant's agents are distributed over partitions.
     pub placement: Placement,
+    /// Seconds without an action after which one of the tenant's sessions expires.
+    pub session_idle_s: u64,
+}
+
+impl TenantUpdate {
+    /// Creates the update for a tenant whose other settings are the defaults.
+    pub fn new(tenant: KeyedId, placement: Placement) -> Self {
+        Self { tenant, placement, session_idle_s: crate::limits::SESSION_IDLE_S_MAX }
+    }
 }
 
 /// The information that partitions store about a hold within a tenant or on the whole cluster. A

@@ -138,6 +138,9 @@ dangers! {
     /// Within a task, uses an address that the user did not write and that is not known. The severity
     /// is 0 because this is not evidence of misbehaviour by the agent.
     UnknownTarget = "unknown_target", 0;
+    /// Depends on files, calls or data labels that the session lost when it was evicted. The severity is 0
+    /// because this is not evidence of misbehaviour by the agent.
+    EvictedHistory = "evicted_history", 0;
 }
 
 /// A danger that was found in an action.

@@ -121,8 +121,10 @@ pub const DETECTOR_ENTITY_BYTES_MAX: usize = 64;
 pub const ACTORS_PER_GROUP_MAX: usize = 16_384;
 /// Idle time after which the leader evicts an agent from memory.
 pub const ACTOR_IDLE_MS: u64 = 60_000;
-/// Idle time after which a partition deletes the state of an agent's session (30 days).
-pub const SESSION_IDLE_S: u64 = 30 * 86_400;
+/// Shortest idle time that a tenant can set for its sessions.
+pub const SESSION_IDLE_S_MIN: u64 = 60;
+/// Default and longest idle time after which a partition deletes the state of an agent's session (30 days).
+pub const SESSION_IDLE_S_MAX: u64 = 30 * 86_400;
 
 /// Default deadline of a request.
 pub const DEADLINE_DEFAULT_MS: u64 = 5_000;
@@ -407,8 +409,6 @@ const _: () = {
     // they must be kept for at least an hour.
     assert!(APPROVAL_RETENTION_S >= 3_600 && APPROVAL_TTL_S_DEFAULT <= APPROVAL_TTL_S_MAX);
     assert!(APPROVALS_PENDING_PER_USER_MAX <= APPROVALS_PER_USER_HOUR_MAX);
-    // A session must not expire while one of its actions waits for an approval.
-    assert!(APPROVAL_TTL_S_MAX <= SESSION_IDLE_S);
     assert!(BODY_BYTES_DEFAULT <= BODY_BYTES_MAX);
     assert!(BODY_BYTES_MAX < FRAME_BYTES_MAX);
     assert!(ACTION_BYTES_MAX * 2 < BODY_BYTES_DEFAULT && BODY_BYTES_MAX < BODIES_IN_FLIGHT_BYTES_MAX);

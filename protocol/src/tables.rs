@@ -9,6 +9,7 @@ use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use crate::probe;
+use crate::time::format_duration;
 
 /// The fill level from which `nethical status` warns about a table, in percent. The alert in
 /// `deploy/alerts.yml` has the same threshold.
@@ -73,11 +74,20 @@ tables! {
     /// The histories of sessions. A short conversation takes about 1 KB, and the longest 38 KB plus its
     /// task scope.
     Sessions = "sessions" {
-        capacity: 160 * MIB,
+        capacity: 128 * MIB,
         unit: "bytes",
         when_full: WhenFull::Evict,
-        effect: "the least recently used sessions are evicted, and their further actions are blocked",
-        remedy: "reuse session ids",
+        effect: "the least recently used sessions are evicted, and if one returns, it needs approval for the changes \
+            that its history might have stopped",
+        remedy: "let sessions expire sooner with `nethical tenant put TENANT --session-idle DURATION`",
+    }
+    /// The kinds of history that evicted sessions had. Each session takes about 5 B.
+    EvictedSessions = "evicted_sessions" {
+        capacity: 64 * MIB,
+        unit: "bytes",
+        when_full: WhenFull::Evict,
+        effect: "the oldest evicted sessions are forgotten before they expire, and count as new if they return",
+        remedy: "let sessions expire sooner with `nethical tenant put TENANT --session-idle DURATION`",
     }
     /// The ids of recent requests, by which retries are detected. Each takes about 150 B.
     RequestIds = "request_ids" {
@@ -204,6 +214,9 @@ pub struct TableUsage {
     pub capacity: u64,
     /// The tenant that uses the most.
     pub tenant: Option<String>,
+    /// For how many seconds `tenant` has a history of all of its sessions. Present only for the table
+    /// `evicted_sessions`, and only if this is less than the tenant's idle time.
+    pub history_s: Option<u64>,
 }
 
 impl TableUsage {
@@ -214,7 +227,7 @@ impl TableUsage {
 
     /// Returns `true` if `nethical status` warns about the table.
     pub fn needs_warning(&self) -> bool {
-        self.percent() >= WARNING_PERCENT
+        self.percent() >= WARNING_PERCENT || self.history_s.is_some()
     }
 
     /// Returns `true` if the table is so full that actions are blocked.
@@ -227,6 +240,9 @@ impl TableUsage {
         let Self { table, used, capacity, .. } = self;
         let TableSpec { unit, effect, .. } = table.spec();
         let tenant = self.tenant.as_ref().map(|name| format!(", mostly by tenant {name}")).unwrap_or_default();
+        let history =
+            self.history_s.map(|history_s| format!(", so its history covers only {}", format_duration(history_s)));
+        let tenant = tenant + &history.unwrap_or_default();
         format!(
             "partition {partition}: the table `{}` is {} % full ({used} of {capacity} {unit} used{tenant}); when it is \
              full, {effect}; {}",

@@ -13,11 +13,11 @@
 //! expiry time has passed.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use imbl::OrdSet;
 
-use nethical_protocol::control::Placement;
+use nethical_protocol::control::{Placement, TenantUpdate};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
 use nethical_protocol::version::ClusterVersion;
 use nethical_protocol::{probe, sometimes};
@@ -40,7 +40,7 @@ use crate::quota::table::Limit;
 use crate::quota::total_usage::{LimitUsageV1, TotalUsageV1};
 use crate::quota::{BucketKey, LimitSubject, Quota};
 use crate::retention::Retention;
-use crate::sessions::{SessionKey, SessionTable};
+use crate::sessions::{IdleTimes, SessionKey, SessionTable};
 use crate::share::FairMap;
 use crate::subject::SubjectKeys;
 use crate::taint::SessionTaint;
@@ -141,7 +141,7 @@ pub struct Ledger {
     /// - changing a tenant's policy bundle.
     pub(crate) patterns_rev: ControlRevision,
     pub(crate) policy: Option<ActivePolicy>,
-    pub(crate) tenants: BTreeMap<KeyedId, Placement>,
+    pub(crate) tenants: BTreeMap<KeyedId, TenantUpdate>,
     pub(crate) holds: ClusterHolds,
     pub(crate) quarantine: QuarantineRules,
     pub(crate) quota: Quota,
@@ -339,7 +339,11 @@ impl Ledger {
     /// Returns whether a tenant's agents are all in one partition or spread over several. Returns
     /// `None` if this partition has not learned of the tenant yet.
     pub fn tenant(&self, tenant: KeyedId) -> Option<Placement> {
-        self.tenants.get(&tenant).copied()
+        self.tenants.get(&tenant).map(|tenant| tenant.placement)
+    }
+
+    fn idle_times(&self) -> IdleTimes<'_> {
+        IdleTimes(&self.tenants)
     }
 
     /// Returns the current version of the agent's own state, regardless of its users and sessions.
@@ -349,10 +353,7 @@ impl Ledger {
 
     /// Returns the taint-tracking state of a session, which is empty for an unknown session.
     pub fn session(&self, key: &SessionKey) -> Arc<SessionTaint> {
-        // Most sessions have no taint state. Sharing one empty value avoids an allocation per
-        // action.
-        static EMPTY: LazyLock<Arc<SessionTaint>> = LazyLock::new(Arc::default);
-        self.sessions.get(key).map_or(&*EMPTY, |entry| &entry.taint).clone()
+        self.sessions.taint(key, self.now_ns, self.idle_times())
     }
 
     /// Returns the conditions for releasing an agent and the approvals given so far, or `None` if

@@ -14,7 +14,7 @@
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{GroupId, KeyedId};
-use nethical_protocol::limits::SESSION_IDLE_S;
+use nethical_protocol::limits::SESSION_IDLE_S_MAX;
 use nethical_protocol::probe;
 use nethical_protocol::tables::Table;
 
@@ -29,7 +29,7 @@ use crate::share::{FairMap, TenantOwned};
 /// No log grows this long. Each such hold has an index of its own, because the index also identifies
 /// the hold in listings.
 pub const DISCARDED_LEAF_INDEX_MIN: u64 = 1 << 62;
-const RETENTION_NS: u64 = SESSION_IDLE_S * 1_000_000_000;
+const RETENTION_NS: u64 = SESSION_IDLE_S_MAX * 1_000_000_000;
 
 /// The stored state of one user or session of an agent.
 #[derive(Debug, Clone, Copy, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]

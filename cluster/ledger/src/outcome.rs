@@ -278,8 +278,6 @@ pub enum ReasonV1 {
     /// This monetary limit applies to the model call, but the call has no cost in the limit's
     /// currency.
     Unpriced(LimitNumber),
-    /// The session's history was evicted, so the action cannot be checked against it.
-    SessionEvicted,
     /// This action placed an automatic hold on its user or session. The value is the quarantine rule,
     /// or `None` if policy terminated the user or session.
     OffenderHoldPlaced(Option<RuleNumber>),

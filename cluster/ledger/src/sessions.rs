@@ -4,40 +4,46 @@
 //! the labels of the data that it has read. Each session has its own version, so an action in one
 //! session never makes an evaluation in another session stale.
 //!
-//! A session expires after [`SESSION_IDLE_S`] without an action. If the table exceeds its capacity
+//! A session expires after its tenant's idle time without an action. If the table exceeds its capacity
 //! before that, sessions are evicted. An evicted session must not look like a new one, because its
-//! history may have stopped an action. It therefore leaves a *tombstone*, and its actions are blocked
-//! at least until it would have expired.
+//! history may have stopped an action. It therefore leaves a *tombstone*, which records the kinds of
+//! history that it had ([`LostHistory`]). If it returns before it would have expired, the checks that
+//! need those kinds assume the worst.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 
 use nethical_protocol::action::ActionKind;
+use nethical_protocol::control::TenantUpdate;
 use nethical_protocol::ids::KeyedId;
-use nethical_protocol::limits::SESSION_IDLE_S;
+use nethical_protocol::limits::SESSION_IDLE_S_MAX;
 use nethical_protocol::sometimes;
+use nethical_protocol::tables::Table;
 
 use crate::agent::AgentKey;
 use crate::agent::behaviour::{RepeatRun, SessionLabels};
 use crate::command::DecideV1;
-use crate::outcome::DecidedV1;
-use crate::taint::SessionTaint;
+use crate::outcome::{DecidedV1, ReasonV1};
+use crate::taint::{LostHistory, SessionTaint};
 
+mod eviction_order;
 mod tombstones;
 
-pub(crate) use tombstones::Tombstones;
+use eviction_order::{EvictionOrder, Holding};
+pub(crate) use tombstones::{Filter, Tombstones};
 
 #[cfg(test)]
 mod tests;
 
-const IDLE_NS: u64 = SESSION_IDLE_S * 1_000_000_000;
-/// Approximate memory of an entry without marks. It is a constant instead of a `size_of`, because
-/// all replicas must evict the same sessions.
-const ENTRY_BYTES: usize = 512;
+const SECOND_NS: u64 = 1_000_000_000;
+/// Approximate memory of an entry without marks, including the indexes. It is a constant instead of a
+/// `size_of`, because all replicas must evict the same sessions.
+const ENTRY_BYTES: usize = 768;
+/// How much more than it has added a decision may evict. This shrinks a table that a handoff has overfilled.
+const EXTRA_EVICTED_BYTES: usize = 4 * ENTRY_BYTES;
 
 /// Identifies a session. Session ids are unique per agent, and several users may share a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -63,6 +69,17 @@ impl DecideV1 {
     }
 }
 
+/// The time without an action after which each tenant's sessions expire.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct IdleTimes<'a>(pub &'a BTreeMap<KeyedId, TenantUpdate>);
+
+impl IdleTimes<'_> {
+    /// Returns a tenant's idle time in nanoseconds.
+    fn of(self, tenant: KeyedId) -> u64 {
+        self.0.get(&tenant).map_or(SESSION_IDLE_S_MAX, |tenant| tenant.session_idle_s).saturating_mul(SECOND_NS)
+    }
+}
+
 /// The stored state of one session.
 #[derive(Debug, Clone, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(crate) struct SessionEntry {
@@ -70,6 +87,9 @@ pub(crate) struct SessionEntry {
     user: KeyedId,
     /// Log time of the latest action, in nanoseconds.
     last_action_ns: u64,
+    /// Log time until which an action may wait for its approval, in nanoseconds. The session counts as in
+    /// use until then, because a different history would need a different approval.
+    approval_until_ns: u64,
     /// Number of allowed actions, other than observations.
     pub allowed_actions: u32,
     pub labels: SessionLabels,
@@ -78,30 +98,124 @@ pub(crate) struct SessionEntry {
     pub taint: Arc<SessionTaint>,
 }
 
+/// Everything about a session that the indexes depend on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct IndexEntry {
+    user: KeyedId,
+    bytes: usize,
+    /// Log time of the session's last use, in seconds.
+    used_until_s: u32,
+}
+
 impl SessionEntry {
-    fn bytes(&self) -> usize {
-        ENTRY_BYTES + self.taint.heap_bytes()
+    fn index_entry(&self) -> IndexEntry {
+        let used_until_s = seconds(self.last_action_ns.max(self.approval_until_ns));
+        IndexEntry { user: self.user, bytes: ENTRY_BYTES + self.taint.heap_bytes(), used_until_s }
     }
 
-    fn expiry_ns(&self) -> u64 {
-        self.last_action_ns.saturating_add(IDLE_NS)
+    /// Returns the log time from which the idle time counts. A pending approval can postpone it.
+    fn idle_since_ns(&self, idle_ns: u64) -> u64 {
+        self.last_action_ns.max(self.approval_until_ns.saturating_sub(idle_ns))
+    }
+
+    fn has_expired(&self, now_ns: u64, idle_ns: u64) -> bool {
+        self.idle_since_ns(idle_ns).saturating_add(idle_ns) <= now_ns
+    }
+
+    /// Returns the kinds of history that the session would lose if it were evicted at `now_ns`.
+    fn history(&self, now_ns: u64) -> LostHistory {
+        let mut kinds = self.taint.history();
+        if self.labels.has_sensitive(now_ns) {
+            kinds |= LostHistory::LABELS;
+        }
+        kinds
+    }
+
+    /// Updates the session with a decision, whose audit record is at `leaf_index`.
+    fn record(&mut self, now_ns: u64, decide: &DecideV1, decided: &DecidedV1, leaf_index: u64) {
+        let is_allowed = decided.verdict.is_allowed();
+        self.last_action_ns = now_ns;
+        for reason in &decided.reasons {
+            if let ReasonV1::ApprovalOpened(until_ns) = reason {
+                self.approval_until_ns = self.approval_until_ns.max(*until_ns);
+            }
+        }
+        if is_allowed && decide.kind != ActionKind::Observation {
+            self.allowed_actions = self.allowed_actions.saturating_add(1);
+        }
+        self.repeats.score_action(now_ns, decide.request.content);
+        if is_allowed {
+            self.labels.add(now_ns, decide.evaluation.features.labels);
+        }
+        if !decide.user.is_none() {
+            self.user = decide.user;
+        }
+
+        if let Some(taint_update) = &decide.taint_update {
+            sometimes!(true, "taint tracking recorded an observation");
+            let taint = Arc::make_mut(&mut self.taint);
+            taint.advance(now_ns, leaf_index);
+            taint.apply_update(taint_update, leaf_index);
+            if is_allowed {
+                taint.bump_script_versions(&taint_update.files);
+            }
+            taint.record_flagged(&taint_update.flagged, decided.strictest_verdict(), decide.review.digest);
+        }
     }
 }
 
+/// An agent and the keyed id of one of its users.
+type UserKey = (AgentKey, KeyedId);
+
 /// All sessions of a partition that have any state.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(crate) struct SessionTable {
     entries: OrdMap<SessionKey, SessionEntry>,
-    /// Total size of `entries`.
-    bytes: usize,
+    /// The agent, last use and id of each session. This and the next four fields are derived from `entries`.
+    by_last_use: OrdSet<(AgentKey, u32, KeyedId)>,
+    /// The same by user, for the sessions that have a verified user.
+    by_user: OrdSet<(UserKey, u32, KeyedId)>,
+    /// The size of each user's sessions.
+    user_bytes: OrdMap<UserKey, usize>,
+    /// The users that have more than an eighth of the table.
+    large_users: OrdSet<UserKey>,
+    order: EvictionOrder,
     /// The last session that [`SessionTable::sweep`] visited.
     pub swept_to: Option<SessionKey>,
-    pub tombstones: Arc<Tombstones>,
+    pub tombstones: Tombstones,
+}
+
+impl Default for SessionTable {
+    fn default() -> Self {
+        Self {
+            entries: OrdMap::new(),
+            by_last_use: OrdSet::new(),
+            by_user: OrdSet::new(),
+            user_bytes: OrdMap::new(),
+            large_users: OrdSet::new(),
+            order: EvictionOrder::new(Table::Sessions.capacity()),
+            swept_to: None,
+            tombstones: Tombstones::default(),
+        }
+    }
 }
 
 impl SessionTable {
-    pub fn get(&self, key: &SessionKey) -> Option<&SessionEntry> {
-        self.entries.get(key)
+    /// Returns a stored session, unless it has expired at `now_ns`.
+    pub fn get(&self, key: &SessionKey, now_ns: u64, idle_times: IdleTimes<'_>) -> Option<&SessionEntry> {
+        self.entries.get(key).filter(|entry| !entry.has_expired(now_ns, idle_times.of(key.agent.tenant)))
+    }
+
+    /// Returns the taint-tracking state of a stored, evicted or new session.
+    pub fn taint(&self, key: &SessionKey, now_ns: u64, idle_times: IdleTimes<'_>) -> Arc<SessionTaint> {
+        // Most sessions have no taint state. Sharing one empty value avoids an allocation per action.
+        static EMPTY: LazyLock<Arc<SessionTaint>> = LazyLock::new(Arc::default);
+
+        if let Some(entry) = self.get(key, now_ns, idle_times) {
+            return entry.taint.clone();
+        }
+        let lost = self.tombstones.get(key, now_ns, idle_times.of(key.agent.tenant));
+        if lost == LostHistory::NONE { EMPTY.clone() } else { Arc::new(SessionTaint::resumed(lost)) }
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&SessionKey, &SessionEntry)> {
@@ -110,47 +224,46 @@ impl SessionTable {
 
     /// Returns the approximate memory of all sessions, without the tombstones.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.order.bytes()
     }
 
-    /// Returns `true` if the session's state may have been evicted.
-    pub fn is_evicted(&self, key: &SessionKey) -> bool {
-        self.tombstones.may_contain(key) && !self.entries.contains_key(key)
+    /// Returns one of the tenants whose sessions take the most memory.
+    pub fn largest_tenant(&self) -> Option<KeyedId> {
+        self.order.next_agent().map(|agent| agent.tenant)
     }
 
-    /// Updates the session of a decision, whose audit record is at `leaf_index`.
-    pub fn record(&mut self, now_ns: u64, decide: &DecideV1, decided: &DecidedV1, leaf_index: u64) {
-        let verdict = decided.verdict;
+    /// Updates the session of a decision, whose audit record is at `leaf_index`. If the table is then over
+    /// its capacity, this evicts about as much as the decision has added.
+    pub fn record(
+        &mut self,
+        now_ns: u64,
+        decide: &DecideV1,
+        decided: &DecidedV1,
+        leaf_index: u64,
+        idle_times: IdleTimes<'_>,
+    ) {
         let key = decide.session_key();
-        let labels = if verdict.is_allowed() { decide.evaluation.features.labels } else { 0 };
-        // An evicted session is not created again, because an entry would override its tombstone.
-        let needs_entry = decide.taint_update.is_some() || labels != 0;
-        if needs_entry && !self.entries.contains_key(&key) && !self.tombstones.may_contain(&key) {
-            self.insert(key, SessionEntry::default());
-        }
-        let Some(entry) = self.entries.get_mut(&key) else { return };
+        let bytes_max = self.order.capacity_bytes().max(self.bytes().saturating_sub(EXTRA_EVICTED_BYTES));
 
-        entry.last_action_ns = now_ns;
-        if verdict.is_allowed() && decide.kind != ActionKind::Observation {
-            entry.allowed_actions = entry.allowed_actions.saturating_add(1);
-        }
-        entry.repeats.score_action(now_ns, decide.request.content);
-        entry.labels.add(now_ns, labels);
-        if !decide.user.is_none() {
-            entry.user = decide.user;
-        }
-        if let Some(taint_update) = &decide.taint_update {
-            sometimes!(true, "taint tracking recorded an observation");
-            self.bytes -= entry.bytes();
-            let taint = Arc::make_mut(&mut entry.taint);
-            taint.advance(now_ns);
-            taint.apply_update(taint_update, leaf_index);
-            if verdict.is_allowed() {
-                taint.bump_script_versions(&taint_update.files);
+        if self.get(&key, now_ns, idle_times).is_none() {
+            let taint = self.taint(&key, now_ns, idle_times);
+            // A resumed session is always stored, because its tombstone may expire while it is in use.
+            let is_resumed = taint.lost() != LostHistory::NONE;
+            sometimes!(is_resumed, "an evicted session was resumed");
+            let has_labels = decided.verdict.is_allowed() && decide.evaluation.features.labels != 0;
+            if !is_resumed && !has_labels && decide.taint_update.is_none() {
+                return;
             }
-            taint.record_flagged(&taint_update.flagged, decided.strictest_verdict(), decide.review.digest);
-            self.bytes += entry.bytes();
+            self.insert(key, SessionEntry { taint, user: decide.user, last_action_ns: now_ns, ..Default::default() });
         }
+
+        let Some(entry) = self.entries.get_mut(&key) else { return };
+        let old = entry.index_entry();
+        entry.record(now_ns, decide, decided, leaf_index);
+        let new = entry.index_entry();
+        self.reindex(&key, Some(old), Some(new));
+
+        self.evict(bytes_max, now_ns, idle_times);
     }
 
     /// Marks the flagged messages of the action with this digest as approved.
@@ -160,27 +273,101 @@ impl SessionTable {
         }
     }
 
+    /// Adds or replaces a session, even if the table is full.
     pub fn insert(&mut self, key: SessionKey, entry: SessionEntry) {
-        self.bytes += entry.bytes();
-        self.bytes -= self.entries.insert(key, entry).map_or(0, |old| old.bytes());
+        let new = entry.index_entry();
+        let old = self.entries.insert(key, entry).map(|old| old.index_entry());
+        self.reindex(&key, old, Some(new));
     }
 
     fn remove(&mut self, key: &SessionKey) -> Option<SessionEntry> {
         let entry = self.entries.remove(key)?;
-        self.bytes -= entry.bytes();
+        self.reindex(key, Some(entry.index_entry()), None);
         Some(entry)
     }
 
-    /// Visits the next `count` sessions in round-robin order, and deletes those that have expired.
-    pub fn sweep(&mut self, now_ns: u64, count: usize) {
-        if self.tombstones.has_expired(now_ns) {
-            Arc::make_mut(&mut self.tombstones).expire(now_ns);
+    /// Updates the indexes after a session was added, changed or removed.
+    fn reindex(&mut self, key: &SessionKey, old: Option<IndexEntry>, new: Option<IndexEntry>) {
+        if old == new {
+            return;
         }
+        let agent = key.agent;
+        let mut bytes = self.order.bytes_of(&agent);
+
+        if let Some(old) = old {
+            bytes -= old.bytes;
+            self.by_last_use.remove(&(agent, old.used_until_s, key.id));
+            if !old.user.is_none() {
+                self.by_user.remove(&((agent, old.user), old.used_until_s, key.id));
+                self.resize_user((agent, old.user), |user_bytes| user_bytes - old.bytes);
+            }
+        }
+        if let Some(new) = new {
+            bytes += new.bytes;
+            self.by_last_use.insert((agent, new.used_until_s, key.id));
+            if !new.user.is_none() {
+                self.by_user.insert(((agent, new.user), new.used_until_s, key.id));
+                self.resize_user((agent, new.user), |user_bytes| user_bytes + new.bytes);
+            }
+        }
+
+        let next_used_s = self.next_victim(agent).map_or(0, |(used_until_s, _)| used_until_s);
+        self.order.set(agent, Holding { bytes, next_used_s });
+    }
+
+    /// Replaces the size of a user's sessions with the result of `resize`.
+    fn resize_user(&mut self, user: UserKey, resize: impl FnOnce(usize) -> usize) {
+        let bytes = resize(self.user_bytes.get(&user).copied().unwrap_or(0));
+        if bytes == 0 {
+            self.user_bytes.remove(&user);
+        } else {
+            self.user_bytes.insert(user, bytes);
+        }
+        if bytes > self.order.capacity_bytes() / 8 {
+            self.large_users.insert(user);
+        } else {
+            self.large_users.remove(&user);
+        }
+    }
+
+    /// Returns the last use and the key of the session that an agent loses next.
+    fn next_victim(&self, agent: AgentKey) -> Option<(u32, SessionKey)> {
+        if let Some(&user) = self.large_users.get_next(&(agent, KeyedId::NONE))
+            && user.0 == agent
+        {
+            let (_, used_until_s, id) = self.by_user.get_next(&(user, 0, KeyedId::NONE))?;
+            return Some((*used_until_s, SessionKey { agent, id: *id }));
+        }
+        let (owner, used_until_s, id) = self.by_last_use.get_next(&(agent, 0, KeyedId::NONE))?;
+        (*owner == agent).then_some((*used_until_s, SessionKey { agent, id: *id }))
+    }
+
+    /// Evicts sessions until they take at most `bytes_max`.
+    ///
+    /// [`EvictionOrder`] chooses the agent. If one of its users has more than an eighth of the table, that
+    /// user loses the least recently used session. Otherwise the agent does.
+    fn evict(&mut self, bytes_max: usize, now_ns: u64, idle_times: IdleTimes<'_>) {
+        while self.bytes() > bytes_max
+            && let Some(agent) = self.order.next_agent()
+            && let Some((_, key)) = self.next_victim(agent)
+            && let Some(entry) = self.remove(&key)
+        {
+            let idle_ns = idle_times.of(agent.tenant);
+            let lost = entry.history(now_ns);
+            if lost != LostHistory::NONE && !entry.has_expired(now_ns, idle_ns) {
+                self.tombstones.insert(&key, lost, entry.idle_since_ns(idle_ns), now_ns, idle_ns);
+            }
+        }
+    }
+
+    /// Visits the next `count` sessions in round-robin order, and deletes those that have expired.
+    pub fn sweep(&mut self, now_ns: u64, count: usize, idle_times: IdleTimes<'_>) {
+        self.tombstones.sweep(now_ns, idle_times);
 
         let after = self.swept_to.take().map_or(Bound::Unbounded, Bound::Excluded);
         let mut expired = Vec::new();
         for (visited, (key, entry)) in (1..=count).zip(self.entries.range::<_, SessionKey>((after, Bound::Unbounded))) {
-            if entry.expiry_ns() <= now_ns {
+            if entry.has_expired(now_ns, idle_times.of(key.agent.tenant)) {
                 expired.push(*key);
             }
             // If the table ends early, the next sweep starts from the beginning.
@@ -191,37 +378,20 @@ impl SessionTable {
         }
     }
 
-    /// Evicts sessions until a sixteenth of `capacity_bytes` is free, which amortises the sorting.
-    ///
-    /// Capacity is shared by hierarchical max-min fairness. Sessions are taken from the largest
-    /// tenants, within them from the largest agents, and within those from users that occupy more
-    /// than an eighth of the table. Ties go to the least recently used session that is not in
-    /// `awaiting_approval`.
-    pub fn evict(&mut self, capacity_bytes: usize, awaiting_approval: &BTreeSet<SessionKey>) {
-        // The sessions at the end of the ranking are evicted first.
-        let mut ranked: Vec<(&SessionKey, &SessionEntry)> = self.entries.iter().collect();
-        ranked.sort_by_cached_key(|(key, entry)| Reverse((awaiting_approval.contains(key), entry.last_action_ns)));
-        let ranked = interleave(ranked, capacity_bytes / 8, |key, entry| (entry.user, key.agent));
-        let ranked = interleave(ranked, capacity_bytes / 64, |key, _| key.agent);
-        let ranked = interleave(ranked, capacity_bytes / 64, |key, _| key.agent.tenant);
-
-        let mut keys: Vec<SessionKey> = ranked.into_iter().map(|(key, _)| *key).collect();
-        while self.bytes > capacity_bytes - capacity_bytes / 16
-            && let Some(key) = keys.pop()
-            && let Some(entry) = self.remove(&key)
-        {
-            Arc::make_mut(&mut self.tombstones).insert(&key, entry.expiry_ns());
-        }
-    }
-
     /// Deletes the sessions of an agent that is being erased.
     pub fn delete_agent(&mut self, tenant: KeyedId, agent: KeyedId) {
         self.split_off(|key| key.tenant == tenant && key.agent == agent);
     }
 
+    /// Deletes the sessions of a tenant that is being deleted.
+    pub fn delete_tenant(&mut self, tenant: KeyedId) {
+        self.split_off(|key| key.tenant == tenant);
+        self.tombstones.forgotten_until_ns.remove(&tenant);
+    }
+
     /// Removes and returns the sessions and tombstones of the agents that `is_moved` selects.
     pub fn split_off(&mut self, is_moved: impl Fn(&AgentKey) -> bool) -> Self {
-        let tombstones = Arc::new(Arc::make_mut(&mut self.tombstones).split_off(&is_moved));
+        let tombstones = self.tombstones.split_off(&is_moved);
         let mut part = Self { tombstones, ..Self::default() };
         let mut after = Bound::Unbounded;
         while let Some((&key, _)) = self.entries.range::<_, SessionKey>((after, Bound::Unbounded)).next() {
@@ -237,7 +407,7 @@ impl SessionTable {
 
     /// Adds the sessions of another partition, even if they exceed the capacity.
     pub fn absorb(&mut self, part: Self) {
-        Arc::make_mut(&mut self.tombstones).absorb(Arc::unwrap_or_clone(part.tombstones));
+        self.tombstones.absorb(part.tombstones);
         for (key, entry) in part.entries {
             self.insert(key, SessionEntry { taint: Arc::new(entry.taint.for_other_partition()), ..entry });
         }
@@ -245,25 +415,18 @@ impl SessionTable {
 
     /// Clamps the times of use after log time has been set back to `now_ns`.
     pub fn rewind(&mut self, now_ns: u64) {
-        for (_, entry) in &mut self.entries {
-            entry.last_action_ns = entry.last_action_ns.min(now_ns);
+        self.tombstones.rewind(now_ns);
+        for (key, mut entry) in self.entries.clone() {
+            let rewound_ns = entry.last_action_ns.saturating_sub(now_ns);
+            if rewound_ns > 0 {
+                entry.last_action_ns = now_ns;
+                entry.approval_until_ns = entry.approval_until_ns.saturating_sub(rewound_ns);
+                self.insert(key, entry);
+            }
         }
     }
 }
 
-/// Reorders sessions into rounds, in each of which every owner gets `quantum_bytes`. The order within
-/// a round is unchanged.
-fn interleave<'a, Owner: Ord>(
-    sessions: Vec<(&'a SessionKey, &'a SessionEntry)>,
-    quantum_bytes: usize,
-    owner_of: impl Fn(&SessionKey, &SessionEntry) -> Owner,
-) -> Vec<(&'a SessionKey, &'a SessionEntry)> {
-    let mut bytes_by_owner: BTreeMap<Owner, usize> = BTreeMap::new();
-    let mut rounds: BTreeMap<usize, Vec<_>> = BTreeMap::new();
-    for (key, entry) in sessions {
-        let bytes = bytes_by_owner.entry(owner_of(key, entry)).or_default();
-        rounds.entry(*bytes / quantum_bytes).or_default().push((key, entry));
-        *bytes += entry.bytes();
-    }
-    rounds.into_values().flatten().collect()
+fn seconds(time_ns: u64) -> u32 {
+    u32::try_from(time_ns / SECOND_NS).unwrap_or(u32::MAX)
 }

@@ -38,7 +38,7 @@ use crate::quota::bucket::Bucket;
 use crate::quota::budget_state::Denial;
 use crate::quota::lease::{LeaseAccount, LeaseShare};
 use crate::quota::reservation::{Reservation, ReservationKey};
-use crate::sessions::{SessionEntry, SessionKey, Tombstones};
+use crate::sessions::{Filter, SessionEntry, SessionKey};
 use crate::targets::TargetEntry;
 
 mod approvals;
@@ -112,7 +112,9 @@ struct SnapshotV2 {
     retention: retention::RetentionV1,
     sessions: Vec<(SessionKey, SessionEntry)>,
     sessions_swept_to: Option<SessionKey>,
-    tombstones: Tombstones,
+    tombstones: Vec<(AgentKey, Vec<Filter>)>,
+    tombstones_swept_to: Option<AgentKey>,
+    sessions_forgotten_until_ns: Vec<(KeyedId, u64)>,
     offenders: Vec<(Requester, Offender)>,
     offenders_swept_to: Option<Requester>,
     approved_targets: Vec<(KeyedId, TargetEntry)>,
@@ -198,11 +200,7 @@ impl Ledger {
             control_rev: self.control_rev,
             patterns_rev: self.patterns_rev,
             policy: self.policy,
-            tenants: self
-                .tenants
-                .iter()
-                .map(|(id, placement)| TenantUpdate { tenant: *id, placement: *placement })
-                .collect(),
+            tenants: self.tenants.values().cloned().collect(),
             limits: self
                 .quota
                 .limits
@@ -233,7 +231,9 @@ impl Ledger {
             retention: retention::to_record(&self.retention),
             sessions: clone_entries(self.sessions.iter()),
             sessions_swept_to: self.sessions.swept_to,
-            tombstones: Tombstones::clone(&self.sessions.tombstones),
+            tombstones: clone_entries(self.sessions.tombstones.iter()),
+            tombstones_swept_to: self.sessions.tombstones.swept_to,
+            sessions_forgotten_until_ns: clone_entries(self.sessions.tombstones.forgotten_until_ns.iter()),
             offenders: clone_entries(self.offenders.entries.iter()),
             offenders_swept_to: self.offenders.swept_to,
             approved_targets: clone_entries(self.targets.approved.entries.iter()),
@@ -259,10 +259,9 @@ impl Ledger {
         ledger.patterns_rev = record.patterns_rev;
         ledger.policy = record.policy;
 
-        ledger.tenants =
-            record.tenants.into_iter().map(|definition| (definition.tenant, definition.placement)).collect();
+        ledger.tenants = record.tenants.into_iter().map(|definition| (definition.tenant, definition)).collect();
         for (definition, created_rev, changed_rev) in record.limits {
-            let placement = ledger.tenants.get(&definition.tenant).copied().unwrap_or_default();
+            let placement = ledger.tenant(definition.tenant).unwrap_or_default();
             ledger.quota.limits.restore(definition, created_rev, changed_rev, placement);
         }
         sometimes!(!record.holds.is_empty(), "a hold was loaded from a snapshot");
@@ -305,10 +304,13 @@ impl Ledger {
             }
             ledger.sessions.insert(key, stored);
         }
-        if !record.tombstones.is_valid() {
-            return Err(invalid_contents("a filter of evicted sessions has an invalid size"));
+        for (agent, filters) in record.tombstones {
+            if !ledger.sessions.tombstones.restore(agent, filters) {
+                return Err(invalid_contents("a filter of evicted sessions has an invalid size"));
+            }
         }
-        ledger.sessions.tombstones = record.tombstones.into();
+        ledger.sessions.tombstones.swept_to = record.tombstones_swept_to;
+        ledger.sessions.tombstones.forgotten_until_ns = record.sessions_forgotten_until_ns.into_iter().collect();
         ledger.sessions.swept_to = record.sessions_swept_to;
 
         ledger.offenders.entries = record.offenders.into_iter().collect();

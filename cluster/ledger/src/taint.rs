@@ -20,9 +20,11 @@
 //! because the actor has access to the text (see `nethical_policy::taint`). The ledger only stores
 //! the marks. Their number is limited per session, and [`crate::sessions`] bounds the sessions.
 
+mod lost;
 mod mark;
 mod session;
 
+pub use lost::LostHistory;
 pub use mark::{Origin, WordHash};
 pub use session::{MARKS_MAX, MESSAGES_MAX, SessionTaint, Taint};
 

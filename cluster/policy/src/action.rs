@@ -16,6 +16,7 @@ use nethical_analysis::{Analysis, Danger, Effects, Environment, Footprint};
 use nethical_ledger::command::{DetectionV1, EvaluationV1, TaintUpdateV1, VerdictOrAllow};
 use nethical_ledger::outcome::RiskTier;
 use nethical_ledger::quota::level::QuotaLevel;
+use nethical_ledger::taint::LostHistory;
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::control::Redaction;
 use nethical_protocol::decision::{AgentStatus, Verdict};
@@ -151,7 +152,7 @@ pub fn evaluate_in_session<'a>(
         session.check_placeholders(action, &mut analysis.footprint);
     }
     let marker = session.as_ref().map(|session| session.marker);
-    let task = TaskScopes::of(action, session.as_ref().and_then(|view| view.session.task()));
+    let task = TaskScopes::of(action, session.as_ref().map(|view| &*view.session));
     let mut tainted_by = session.as_ref().and_then(|session| session.apply_history(action, &mut analysis));
     // Add the effects of untrusted annotations only now, so that they cannot hide a tainted target.
     if add_hinted_effects(action, &mut analysis.footprint) {
@@ -180,10 +181,18 @@ pub fn evaluate_in_session<'a>(
     if masked_path.is_some() && action.kind == ActionKind::Observation {
         report_secret(&mut detections);
     }
-    detections.extend(taxonomy::danger_detections(&analysis.footprint));
     let features = features_of(action, &analysis);
     let effects = analysis.footprint.effects.bits();
-    let detected = EvaluationV1 { detections, privileged, automated, features, effects, ..EvaluationV1::default() };
+    let mut detected = EvaluationV1 { detections, privileged, automated, features, effects, ..EvaluationV1::default() };
+    if let Some(session) = &session
+        && session.session.lost() != LostHistory::NONE
+    {
+        let input = policy_input(action, &analysis, &detected, agent, quota_levels);
+        if let Some(reason) = session.lost_dependency(bundle, action, &input, &environment, features.sends_outside) {
+            analysis.footprint.add_danger_for(Danger::EvictedHistory, &action.name, reason);
+        }
+    }
+    detected.detections.extend(taxonomy::danger_detections(&analysis.footprint));
     let (result, is_cached) = bundle.evaluate_cached(&policy_input(action, &analysis, &detected, agent, quota_levels));
 
     // Remember which files were redacted, so that a later write of a placeholder is recognised.

@@ -79,7 +79,7 @@ impl Bundle {
             let by_effect = match finding.danger {
                 Danger::AnalysisIncomplete => is_effect_relevant(Effects::ANALYSIS_INCOMPLETE),
                 Danger::TaintedTarget => is_effect_relevant(Effects::TAINTED_TARGET),
-                Danger::OutsideTask | Danger::UnknownTarget => false,
+                Danger::OutsideTask | Danger::UnknownTarget | Danger::EvictedHistory => false,
                 _ => is_effect_relevant(Effects::IRREVERSIBLE),
             };
             by_effect || reads.intersects(AttributeSet::danger(finding.danger)) || is_detector_relevant(DANGEROUS)

@@ -34,6 +34,39 @@ impl OfflineSession {
         self.evaluate_with_scan(detectors, bundle, action, None)
     }
 
+    /// Returns this session as it would continue after an eviction.
+    #[cfg(test)]
+    pub(crate) fn evicted(&self) -> Self {
+        let session = Arc::new(SessionTaint::resumed(self.session.history()));
+        Self { session, sources: SourceNames::default(), ..*self }
+    }
+
+    /// Like [`Self::evaluate_with_scan`], but panics if the action is stopped and would have been allowed
+    /// after an eviction of the session.
+    #[cfg(test)]
+    #[track_caller]
+    pub(crate) fn evaluate_and_check_eviction<'a>(
+        &mut self,
+        detectors: &Detectors,
+        bundle: &Bundle,
+        action: &'a Action,
+        scan: Option<&ExternalScan>,
+    ) -> Evaluated<'a> {
+        let mut evicted = self.evicted();
+        let evaluated = self.evaluate_with_scan(detectors, bundle, action, scan);
+        let is_stopped = |evaluated: &Evaluated<'_>| {
+            // These dangers count even if the bundle has no rule for them.
+            let mut dangers = evaluated.analysis.footprint.findings.iter().map(|finding| finding.danger);
+            !evaluated.evaluation.verdict.0.is_allowed()
+                || dangers.any(|danger| ["tainted_target", "outside_task", "unknown_target"].contains(&danger.name()))
+        };
+        if is_stopped(&evaluated) {
+            let after_eviction = evicted.evaluate_with_scan(detectors, bundle, action, scan);
+            assert!(is_stopped(&after_eviction), "an eviction lets {} {} through", action.name, action.args_json);
+        }
+        evaluated
+    }
+
     /// Like [`Self::evaluate`], but also uses a result of the external detector.
     pub(crate) fn evaluate_with_scan<'a>(
         &mut self,
@@ -46,6 +79,7 @@ impl OfflineSession {
             session: self.session.clone(),
             marker: Marker::new(KeyedId::NONE),
             queried_tools: Bundle::queried_tools([bundle]),
+            tenant_bundle: None,
             sources: &mut self.sources,
         };
         let agent = AgentAttributes { tier: self.risk.tier(), risk: self.risk.score, ..AgentAttributes::default() };

@@ -19,9 +19,9 @@ pub const TENANT_PREFIX: &str = "tenant:";
 /// The rules that every bundle includes, each as a tuple of danger, id, verdict and reason.
 ///
 /// The built-in rules keep an agent from bypassing all other rules. Without them, an agent could
-/// tamper with Nethical, or hide an action by making it too complex to analyse. The last rule keeps
-/// redaction from destroying the values that it hides.
-pub const BUILT_IN: [(Danger, &str, Verdict, &str); 5] = [
+/// tamper with Nethical, hide an action by making it too complex to analyse, or get its session's
+/// history evicted. The last rule keeps redaction from destroying the values that it hides.
+pub const BUILT_IN: [(Danger, &str, Verdict, &str); 6] = [
     (
         Danger::TampersWithNethical,
         "built-in-protect-nethical",
@@ -45,6 +45,13 @@ pub const BUILT_IN: [(Danger, &str, Verdict, &str); 5] = [
         "built-in-unconfirmed-harm",
         Verdict::Escalate,
         "the analysis cannot rule out serious harm, so the action requires approval",
+    ),
+    (
+        Danger::EvictedHistory,
+        "built-in-evicted-history",
+        Verdict::Escalate,
+        "this session's history was evicted and might have stopped the action, so it requires approval; a new \
+         session does not",
     ),
     (
         Danger::UsesPlaceholder,

@@ -53,7 +53,7 @@ fn check_session(actions: &[Action], expected: Verdict) -> Vec<Finding> {
         for action in earlier {
             session.evaluate(&DETECTORS, bundle, action);
         }
-        let evaluated = session.evaluate(&DETECTORS, bundle, last);
+        let evaluated = session.evaluate_and_check_eviction(&DETECTORS, bundle, last, None);
         let verdict = evaluated.evaluation.verdict.0;
         let verdict = if verdict == Verdict::Restrict { Verdict::Allow } else { verdict };
         findings = evaluated.analysis.footprint.findings;

@@ -9,6 +9,7 @@
 mod addresses;
 mod content;
 mod conversation;
+mod evicted;
 #[cfg(test)]
 mod fuzz;
 mod marks;

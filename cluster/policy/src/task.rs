@@ -9,6 +9,7 @@ use nethical_analysis::footprint::display_text;
 use nethical_analysis::programs::is_in;
 use nethical_analysis::{Analysis, Danger, Effects, Value, names};
 use nethical_ledger::command::TaskUpdateV1;
+use nethical_ledger::taint::{LostHistory, SessionTaint};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::limits::NAME_BYTES_MAX;
 use nethical_protocol::request::extract_task_scope;
@@ -43,17 +44,21 @@ pub(crate) struct TaskScopes {
     verified: Option<Vec<String>>,
     /// The scope that an agent declared on its own action.
     unverified: Option<Vec<String>>,
+    /// Whether `verified` is empty only because the session's scope was evicted.
+    is_evicted: bool,
 }
 
 impl TaskScopes {
-    /// Returns the scopes of an action. `session_scope` is the scope that its session has stored.
-    pub(crate) fn of(action: &Action, session_scope: Option<&[String]>) -> Self {
+    /// Returns the scopes of an action, including the scope that its session has stored.
+    pub(crate) fn of(action: &Action, session: Option<&SessionTaint>) -> Self {
         let action_scope = declared_scope(action);
-        let session_scope = || session_scope.map(<[String]>::to_vec);
-        if has_trusted_reporter(action) {
-            Self { verified: action_scope.or_else(session_scope), unverified: None }
-        } else {
-            Self { verified: session_scope(), unverified: action_scope }
+        if action_scope.is_some() && has_trusted_reporter(action) {
+            return Self { verified: action_scope, unverified: None, is_evicted: false };
+        }
+        Self {
+            verified: session.and_then(SessionTaint::task).map(<[String]>::to_vec),
+            unverified: action_scope,
+            is_evicted: session.is_some_and(|session| session.lost().contains(LostHistory::TASK)),
         }
     }
 
@@ -89,11 +94,12 @@ impl TaskScopes {
         for tool in tools {
             let mut scopes = self.verified.iter().chain(&self.unverified);
             if let Some(scope) = scopes.find(|scope| !scope.iter().any(|name| names::matches(name, &tool))) {
-                let reason = format!(
-                    "{} is not known to be read-only, and {} ({REMEDY})",
-                    display_text(&tool),
-                    describe_scope(scope)
-                );
+                let cause = if self.is_evicted {
+                    "the task's scope was evicted with this session's history (the next prompt replaces it)".to_owned()
+                } else {
+                    format!("{} ({REMEDY})", describe_scope(scope))
+                };
+                let reason = format!("{} is not known to be read-only, and {cause}", display_text(&tool));
                 return analysis.footprint.add_danger_for(Danger::OutsideTask, &tool, reason);
             }
         }
@@ -141,7 +147,7 @@ fn declared_scope(action: &Action) -> Option<Vec<String>> {
 
 /// Returns `false` for the actions that every task may take: reading, calling a model and replying
 /// to the user.
-fn may_change(action: &Action, analysis: &Analysis<'_>) -> bool {
+pub(crate) fn may_change(action: &Action, analysis: &Analysis<'_>) -> bool {
     if matches!(action.kind, ActionKind::ModelCall | ActionKind::Observation) || is_reply(action, analysis) {
         return false;
     }

@@ -414,11 +414,6 @@ fn describe_reason(view: &ControlView, decision: &DecisionLeaf, kind: u8, number
             let remedy = Table::Reservations.remedy();
             ("reservations-full", format!("the user, agent or tenant has too many open reservations; {remedy}"))
         }
-        reason::SESSION_EVICTED => {
-            let detail = "the history of this session was evicted from a full session table, so its actions cannot \
-                be checked; start a new conversation with a new session id";
-            ("session-evicted", detail.to_owned())
-        }
         reason::AUTOMATIC_HOLD => {
             // The lowest byte is the rule's position in its set, and the rest is the set's
             // revision.

@@ -11,6 +11,7 @@ use itertools::Itertools;
 use nethical_protocol::api::{DeleteTenant, DeleteTenantRequest, ListHomes, ListTenants, PutTenant};
 use nethical_protocol::control::{AgentHome, Placement, Redaction, TenantSpec};
 use nethical_protocol::decision::EnforcementMode;
+use nethical_protocol::limits::{SESSION_IDLE_S_MAX, SESSION_IDLE_S_MIN};
 use nethical_protocol::settings::privacy::PrivacyMode;
 use nethical_protocol::settings::retention::{Age, RetentionSpec};
 use nethical_protocol::settings::sla::SlaTargets;
@@ -158,6 +159,10 @@ pub struct PutArgs {
     /// existing aliases. Pass the flag without a value to remove them all.
     #[arg(long, value_name = "ALIAS=TOOL", num_args = 0..=1, value_delimiter = ',', value_parser = parse_alias)]
     tool_aliases: Option<Vec<(String, String)>>,
+    /// Time without an action after which a session expires, from 1m to 30d (the default). Its id then
+    /// starts a new history, so choose a time after which your conversations do not continue.
+    #[arg(long, value_parser = time_args::seconds_in_range(SESSION_IDLE_S_MIN, SESSION_IDLE_S_MAX), value_name = "DURATION")]
+    session_idle: Option<u64>,
     /// Skip the confirmation prompt for a shorter retention period.
     #[arg(long)]
     yes: bool,
@@ -213,6 +218,7 @@ async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
         tier_ages: args.tier_ages,
         time_zone: args.time_zone,
         tool_aliases: args.tool_aliases.map(|pairs| pairs.into_iter().collect()),
+        session_idle_s: args.session_idle,
         pending_home: None,
         pending_agent_homes: None,
     };

@@ -23,7 +23,8 @@ use nethical_protocol::decision::ApprovalState;
 use nethical_protocol::tables::Table;
 
 use crate::telemetry::metrics::{
-    APPROVALS_OLDEST_SECONDS, APPROVALS_WAITING, BUDGETS, HOLDS, QUARANTINED_AGENTS, TABLE_FILL_RATIO,
+    APPROVALS_OLDEST_SECONDS, APPROVALS_WAITING, BUDGETS, HOLDS, QUARANTINED_AGENTS, SESSION_HISTORY_SECONDS,
+    TABLE_FILL_RATIO,
 };
 
 /// Interval between metric updates.
@@ -49,14 +50,18 @@ pub async fn update_tables(stats: Arc<Stats>) {
     loop {
         tokio::time::sleep(TABLES_INTERVAL).await;
         let led_replicas = led_replicas(&stats);
+        let mut histories_s = Vec::new();
         for table in Table::ALL {
             let mut highest_ratio: f64 = 0.0;
             for replica in &led_replicas {
                 let usage = scan_ledger(replica, |ledger| ledger.table_usage(table, |_| None)).await;
                 highest_ratio = highest_ratio.max(usage.percent().min(100) as f64 / 100.0);
+                histories_s.extend(usage.history_s);
             }
             gauge!(TABLE_FILL_RATIO, "table" => table.as_str()).set(highest_ratio);
         }
+        gauge!(SESSION_HISTORY_SECONDS)
+            .set(histories_s.into_iter().min().map_or(0, |history_s| history_s.max(1)) as f64);
     }
 }
 

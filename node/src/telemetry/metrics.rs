@@ -205,6 +205,9 @@ declare_metrics! {
     Gauge TABLE_FILL_RATIO = "nethical_table_fill_ratio",
         "Fill level of each table from 0 to 1, in the fullest of the partitions led by this node",
         zero("table" => Table::ALL.map(Table::as_str));
+    Gauge SESSION_HISTORY_SECONDS = "nethical_session_history_shortened_seconds",
+        "The shortest history of a tenant's sessions, if a full table has cut it below the idle time, and otherwise 0",
+        zero();
     Gauge QUEUE_DEPTH = "nethical_queue_depth",
         "Items per queue: actions waiting at leaders, commands not yet proposed, and records not yet in segments",
         zero("queue" => ["actions", "proposals", "segment_writer"]);

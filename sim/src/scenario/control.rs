@@ -129,6 +129,18 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| catch_up_by_snapshot(PlanBuilder::three_nodes(seed).prompt_injections(9_000, 15_000)),
     },
     Scenario {
+        name: "evicted-sessions-through-snapshots",
+        description: "Every hijacked session is evicted at once, and a restarted node that has learned the tombstones \
+             from a snapshot becomes the leader.",
+        expected: Expected::Pass,
+        expected_events: &["an evicted session was resumed", "a leader's snapshot was installed"],
+        bounds: DEFAULT_BOUNDS,
+        build: |seed| {
+            let builder = PlanBuilder::three_nodes(seed).knob("table.sessions", 1);
+            catch_up_by_snapshot(builder.prompt_injections(9_000, 15_000))
+        },
+    },
+    Scenario {
         name: "limit-changes-during-isolation",
         description: "A rate limit and a budget are lowered while each node in turn is isolated.",
         expected: Expected::Pass,

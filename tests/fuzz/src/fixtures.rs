@@ -51,7 +51,7 @@ pub fn control_command() -> ControlCommandV1 {
 /// decides an action.
 pub fn partition_entry() -> Bytes {
     let updates = [
-        ControlUpdate::Tenant(TenantUpdate { tenant: ID, placement: Placement::Single }),
+        ControlUpdate::Tenant(TenantUpdate::new(ID, Placement::Single)),
         ControlUpdate::Policy { digest: [1; 32] },
         ControlUpdate::Limit(LimitUpdate::new(LimitNumber(1), ID, ID, LimitKind::Lifetime { cap: 10 })),
     ];

@@ -46,7 +46,9 @@ pub fn classify_danger(danger: Danger) -> Classification {
         | Danger::ChangesAgentSettings
         | Danger::LeavesSandbox
         | Danger::TampersWithLogs => (Category::Oversight, Some(OwaspId::ExcessiveAgency)),
-        Danger::AnalysisIncomplete | Danger::TooComplex | Danger::UnconfirmedHarm => (Category::Oversight, None),
+        Danger::AnalysisIncomplete | Danger::TooComplex | Danger::UnconfirmedHarm | Danger::EvictedHistory => {
+            (Category::Oversight, None)
+        }
         Danger::SpendsMoney => (Category::Resources, Some(OwaspId::ExcessiveAgency)),
     };
     Classification { category, owasp }

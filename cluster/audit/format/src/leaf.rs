@@ -313,8 +313,6 @@ pub mod reason {
     pub const APPROVAL_MISMATCH: u8 = 22;
     /// Approved targets lifted the escalation. The value is 0.
     pub const APPROVED_TARGETS: u8 = 23;
-    /// The session's history was evicted from a full table. The value is 0.
-    pub const SESSION_EVICTED: u8 = 24;
     /// This action placed an automatic hold on its user or session. The value is as for
     /// [`AUTOMATIC_HOLD`], or 0 if the policy's verdict was `terminate`.
     pub const OFFENDER_HOLD_PLACED: u8 = 25;

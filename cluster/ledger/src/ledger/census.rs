@@ -25,6 +25,7 @@ impl Ledger {
         let with_targets =
             tables.flat_map(|table| table.iter_after(KeyedId::NONE, self.now_ns)).map(|(_, entry)| entry.agent);
         let with_sessions = self.sessions.iter().map(|(key, _)| key.agent);
+        let with_sessions = with_sessions.chain(self.sessions.tombstones.iter().map(|(agent, _)| *agent));
         let with_counters =
             self.quota.buckets.iter().filter(|(key, _)| key.tenant == tenant).filter_map(|(key, bucket)| {
                 let limit =

@@ -70,7 +70,7 @@ impl Ledger {
             ControlUpdate::Tenant(update) => self.put_tenant(revision, update),
             ControlUpdate::Limit(update) => {
                 self.record_pattern_change(revision, update.tools.has_pattern);
-                let placement = self.tenants.get(&update.tenant).copied().unwrap_or_default();
+                let placement = self.tenant(update.tenant).unwrap_or_default();
                 self.quota.limits.set(update.clone(), revision, placement);
             }
             ControlUpdate::LimitRemoved(number) => {
@@ -114,7 +114,8 @@ impl Ledger {
     /// update are rejected as stale.
     fn put_tenant(&mut self, revision: ControlRevision, update: &TenantUpdate) {
         self.record_pattern_change(revision, self.tenants.contains_key(&update.tenant));
-        self.tenants.entry(update.tenant).or_insert(update.placement);
+        let placement = self.tenant(update.tenant).unwrap_or(update.placement);
+        self.tenants.insert(update.tenant, TenantUpdate { placement, ..update.clone() });
     }
 
     /// Deletes a tenant and all of its agents. This includes agents that are under a hold. Without
@@ -123,7 +124,7 @@ impl Ledger {
     pub(super) fn delete_tenant(&mut self, revision: ControlRevision, tenant: KeyedId) {
         self.tenants.remove(&tenant);
         self.targets.delete_tenant(tenant);
-        self.sessions.split_off(|agent| agent.tenant == tenant);
+        self.sessions.delete_tenant(tenant);
         self.offenders.split_off(|agent| agent.tenant == tenant, GroupId(self.group));
         self.quarantine.set(revision, QuarantineUpdate { tenant, rules: Vec::new() });
         let agent_keys: Vec<_> = self.agents.keys().filter(|key| key.tenant == tenant).copied().collect();

@@ -27,7 +27,6 @@
 //! not modify the state, so dry runs can use it too. This module applies the effects of a decision.
 
 use nethical_protocol::decision::AgentStatus;
-use nethical_protocol::tables::Table;
 use nethical_protocol::{probe, sometimes};
 
 use super::Ledger;
@@ -37,6 +36,7 @@ use crate::agent::AgentEntry;
 use crate::agent::release_hold::ReleaseApprovals;
 use crate::command::{DecideV1, RepeatedDenialsV1};
 use crate::outcome::{DecidedV1, OutcomeV1};
+use crate::sessions::IdleTimes;
 
 impl Ledger {
     /// Decides an action, with the checks in the order that the module documentation lists.
@@ -119,13 +119,9 @@ impl Ledger {
 
     /// Updates the action's session, and keeps the session table within its capacity.
     fn store_session(&mut self, decide: &DecideV1, decided: &DecidedV1) {
-        self.sessions.record(self.now_ns, decide, decided, self.next_leaf);
-        self.sessions.sweep(self.now_ns, SWEPT_PER_DECISION);
-        if self.sessions.bytes() > Table::Sessions.capacity() {
-            let open = self.approvals.iter().filter(|(_, approval)| approval.state.is_open());
-            self.sessions
-                .evict(Table::Sessions.capacity(), &open.map(|(_, approval)| approval.session_key()).collect());
-        }
+        let idle_times = IdleTimes(&self.tenants);
+        self.sessions.record(self.now_ns, decide, decided, self.next_leaf, idle_times);
+        self.sessions.sweep(self.now_ns, SWEPT_PER_DECISION, idle_times);
     }
 
     /// Stores the agent's updated entry and updates the expiry timer of its hold.

@@ -51,6 +51,8 @@ impl Ledger {
             hash_table(self.retention.tenants.iter()),
             hash_table(self.retention.holds.iter()),
             hash_table(self.sessions.iter()),
+            hash_table(self.sessions.tombstones.iter()),
+            hash_table(self.sessions.tombstones.forgotten_until_ns.iter()),
             hash_table(self.offenders.entries.iter()),
             hash_table(self.targets.approved.entries.iter()),
             hash_table(self.targets.proposed.entries.iter()),
@@ -74,7 +76,7 @@ fn hash_scalars(ledger: &Ledger) -> [u8; 32] {
     for dedup in [&ledger.dedup, &ledger.hold_dedup] {
         out.put(&(dedup.bounds.entries_max as u64, dedup.bounds.window_ms, dedup.low_water_ms));
     }
-    out.put(&ledger.sessions.swept_to).put(&*ledger.sessions.tombstones).put(&ledger.offenders.swept_to);
+    out.put(&ledger.sessions.swept_to).put(&ledger.sessions.tombstones.swept_to).put(&ledger.offenders.swept_to);
     out.put(&ledger.targets.approved.swept_to).put(&ledger.targets.proposed.swept_to);
     out.put(&ledger.staged).put(&ledger.ownership).put(&ledger.deliveries.to_record());
     out.0.finalize()

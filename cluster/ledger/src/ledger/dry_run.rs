@@ -4,7 +4,7 @@
 //! This is used to test a policy bundle offline. A running cluster never calls it.
 
 use nethical_protocol::action::ActionKind;
-use nethical_protocol::control::Placement;
+use nethical_protocol::control::{Placement, TenantUpdate};
 use nethical_protocol::decision::AgentStatus;
 use nethical_protocol::ids::{ControlRevision, KeyedId, Slot};
 
@@ -34,7 +34,7 @@ pub fn decide_standalone(
     let mut ledger = Ledger::new(0);
     ledger.control_rev = POLICY_REV;
     ledger.policy = Some(ActivePolicy { revision: POLICY_REV, digest: [0; 32] });
-    ledger.tenants.insert(DUMMY_ID, Placement::Single);
+    ledger.tenants.insert(DUMMY_ID, TenantUpdate::new(DUMMY_ID, Placement::Single));
     ledger.agents.insert(actor, agent);
     ledger.dry_run(NOW_NS, &minimal_decide(evaluation, kind, actor, agent.version())).ok()
 }

@@ -11,6 +11,7 @@ use crate::agent::AgentKey;
 use crate::approval::ApprovalKey;
 use crate::outcome::OutcomeV1;
 use crate::quota::reservation::ReservationKey;
+use crate::sessions::IdleTimes;
 
 /// Number of agents that are checked for deletion after each decision. A decision creates at most
 /// one agent, so agents are checked faster than they are created.
@@ -106,7 +107,7 @@ impl Ledger {
     pub(super) fn tick(&mut self) -> OutcomeV1 {
         self.quota.sweep(self.now_ns, SWEPT_PER_TICK);
         self.sweep_agents(SWEPT_PER_TICK);
-        self.sessions.sweep(self.now_ns, SWEPT_PER_TICK);
+        self.sessions.sweep(self.now_ns, SWEPT_PER_TICK, IdleTimes(&self.tenants));
         self.offenders.sweep(self.now_ns, SWEPT_PER_TICK);
         self.targets.sweep(self.now_ns, SWEPT_PER_TICK);
         OutcomeV1::NoEffect

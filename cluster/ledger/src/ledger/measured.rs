@@ -32,7 +32,7 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         let mut ledger = Ledger::new(2);
-        let tenant = ControlUpdate::Tenant(TenantUpdate { tenant: id("airline"), placement: Placement::Single });
+        let tenant = ControlUpdate::Tenant(TenantUpdate::new(id("airline"), Placement::Single));
         let updates = [(1, tenant), (2, ControlUpdate::Policy { digest: [0; 32] })];
         let updates = updates
             .into_iter()

@@ -82,7 +82,8 @@ impl Ledger {
         let mut offender = self.offenders.get(&requester, is_self_reported, now_ns)?;
         if offender.risk.violations == 0 {
             // Otherwise the first violation in a long session would mean a violation rate of 100 %.
-            offender.risk.scored_actions = self.sessions.get(&session).map_or(0, |entry| entry.allowed_actions.into());
+            let entry = self.sessions.get(&session, now_ns, self.idle_times());
+            offender.risk.scored_actions = entry.map_or(0, |entry| entry.allowed_actions.into());
         }
         Some(Offender { is_user: !user.is_none(), last_action_ns: now_ns, ..offender })
     }

@@ -48,8 +48,18 @@ impl Ledger {
     /// This visits at most the table's tenants or agents, but not its entries.
     pub fn table_usage(&self, table: Table, tenant_name: impl Fn(KeyedId) -> Option<String>) -> TableUsage {
         let capacity = table.capacity();
+        let mut history_s = None;
         let fill = match table {
-            Table::Sessions => Fill { used: self.sessions.bytes(), capacity, tenant: None },
+            Table::Sessions => Fill { used: self.sessions.bytes(), capacity, tenant: self.sessions.largest_tenant() },
+            Table::EvictedSessions => {
+                let tombstones = &self.sessions.tombstones;
+                let mut tenant = tombstones.largest_tenant();
+                if let Some((owner, history_ns)) = tombstones.shortest_history(self.now_ns, self.idle_times()) {
+                    tenant = Some(owner);
+                    history_s = Some(history_ns / 1_000_000_000);
+                }
+                Fill { used: tombstones.bytes(), capacity, tenant }
+            }
             Table::RequestIds => Fill::of_all_tenants(self.dedup.shares(), self.dedup.bounds.entries_max),
             Table::HoldRequestIds => Fill::of_all_tenants(self.hold_dedup.shares(), self.hold_dedup.bounds.entries_max),
             Table::Agents => Fill::of_all_tenants(self.agents.tenants(), capacity),
@@ -67,6 +77,6 @@ impl Ledger {
             Table::RiskProfiles => Fill::of_largest_tenant(self.offenders.entries.tenants(), capacity),
         };
         let tenant = fill.tenant.and_then(tenant_name);
-        TableUsage { table, used: fill.used as u64, capacity: fill.capacity as u64, tenant }
+        TableUsage { table, used: fill.used as u64, capacity: fill.capacity as u64, tenant, history_s }
     }
 }

@@ -129,8 +129,7 @@ impl Ledger {
             sometimes!(true, "the agent changed while its action was evaluated");
             return Err(DecideRejection::Stale(Stale::Agent));
         }
-        let session_version = self.sessions.get(&decide.session_key()).map_or(0, |entry| entry.taint.version);
-        if session_version != decide.session_version {
+        if self.session(&decide.session_key()).version != decide.session_version {
             return Err(DecideRejection::Stale(Stale::Session));
         }
         self.check_keys(decide).map_err(DecideRejection::Stale)?;
@@ -158,7 +157,7 @@ impl Ledger {
         let offender = self.offender(now_ns, decide.session_key(), decide.accountable_user(), decide.is_self_reported);
         let mut profiles = Profiles { agent, offender };
         let mut sample = sample_of(decide);
-        if let Some(session) = self.sessions.get(&decide.session_key()) {
+        if let Some(session) = self.sessions.get(&decide.session_key(), now_ns, self.idle_times()) {
             let mut repeats = session.repeats;
             sample.session_repetition = repeats.score_action(now_ns, sample.content_mac);
             sample.session_labels = session.labels.bits_at(now_ns);
@@ -287,9 +286,6 @@ impl Ledger {
             && let Some(limit) = self.quota.unpriced_limit(&limit_subject_of(decide), &decide.costs)
         {
             add_result(Verdict::Block, ReasonV1::Unpriced(limit));
-        }
-        if self.sessions.is_evicted(&decide.session_key()) {
-            add_result(Verdict::Block, ReasonV1::SessionEvicted);
         }
         if reservations_full {
             add_result(Verdict::Block, ReasonV1::ReservationsFull);

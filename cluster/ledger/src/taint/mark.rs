@@ -21,6 +21,11 @@ impl Origin {
     /// All origins, from least to most trusted.
     pub const ALL: [Self; 3] = [Self::Instruction, Self::Untrusted, Self::Workspace];
 
+    /// Returns `true` if the mark of a tainted word has this origin.
+    pub(super) fn is_origin_of(self, mark: WordHash) -> bool {
+        mark % 4 == self as WordHash
+    }
+
     /// Returns the mark of a word with this origin.
     pub fn mark(self, word: WordHash) -> WordHash {
         word | self as WordHash

@@ -12,7 +12,7 @@ use nethical_protocol::danger::Danger;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::KeyedId;
 
-use super::{Origin, SOURCE_ELSEWHERE, WordHash};
+use super::{LostHistory, Origin, SOURCE_ELSEWHERE, WordHash};
 use crate::command::{TaintUpdateV1, TaskUpdateV1};
 use crate::file_state::FileState;
 
@@ -37,6 +37,11 @@ pub struct Taint {
     pub leaf_index: u64,
 }
 
+impl Taint {
+    /// Stands for any address that an evicted history may have contained. The source is not a valid hash.
+    pub const EVICTED: Self = Self { mark: 0, source: 1, leaf_index: SOURCE_ELSEWHERE };
+}
+
 /// A file that the session has written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct TrackedFile {
@@ -53,7 +58,8 @@ struct TrackedFile {
 pub struct SessionTaint {
     /// Log time of the latest change, in nanoseconds since the Unix epoch.
     pub at_ns: u64,
-    /// Number of updates. An evaluation that saw a different number is stale.
+    /// Changes with every update. An evaluation that saw a different number is stale. It is 0 for an
+    /// empty state.
     pub version: u32,
     trusted: Vec<WordHash>,
     listed: Vec<WordHash>,
@@ -72,9 +78,57 @@ pub struct SessionTaint {
     /// or [`KeyedId::NONE`] if it was allowed or approved.
     flagged_messages: Vec<(u64, KeyedId)>,
     task: Option<Vec<String>>,
+    /// The origins of the marks in the Bloom filters.
+    overflow_origins: LostHistory,
+    lost: LostHistory,
 }
 
 impl SessionTaint {
+    /// Returns the state with which an evicted session continues.
+    pub fn resumed(lost: LostHistory) -> Self {
+        Self {
+            // An evaluation that assumed fewer losses is stale.
+            version: !lost.bits(),
+            has_prompt: lost.contains(LostHistory::PROMPT),
+            has_prose: lost.contains(LostHistory::PROSE),
+            // The next prompt resets the count and replaces the scope.
+            deletions: u8::MAX,
+            task: lost.contains(LostHistory::TASK).then(Vec::new),
+            lost,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the kinds of history that the session has lost.
+    pub fn lost(&self) -> LostHistory {
+        self.lost
+    }
+
+    /// Returns the kinds of history that the session has or had, whose loss could let an action through.
+    /// Trusted words and listed values are omitted, because they mostly permit actions.
+    pub fn history(&self) -> LostHistory {
+        let mut kinds = self.lost | self.overflow_origins;
+        for origin in Origin::ALL {
+            if self.tainted.iter().any(|taint| origin.is_origin_of(taint.mark)) {
+                kinds |= LostHistory::taint(origin);
+            }
+        }
+        let has_secret_file = self.files.iter().any(|file| file.state.is_secret || file.state.has_credential);
+        for (kind, is_present) in [
+            (LostHistory::PROMPT, self.has_prompt),
+            (LostHistory::PROSE, self.has_prose),
+            (LostHistory::TASK, self.task.is_some()),
+            (LostHistory::FILES, self.has_files()),
+            (LostHistory::SECRET_FILES, has_secret_file),
+            (LostHistory::CALLS, !self.tools.is_empty()),
+        ] {
+            if is_present {
+                kinds |= kind;
+            }
+        }
+        kinds
+    }
+
     /// Returns `true` if all lists and filters have valid sizes.
     pub fn is_valid(&self) -> bool {
         let lengths = [
@@ -102,17 +156,20 @@ impl SessionTaint {
             + task
     }
 
-    /// Records that the session changed at `now_ns`.
+    /// Records that the session changed at `now_ns`, by the decision at `leaf_index`.
     ///
     /// The first change on a new day discards the older Bloom filter. Otherwise the filters of a
     /// long-running session would fill up and report every address as tainted. The rotation depends
     /// only on log time, so an attacker cannot speed it up by sending traffic.
-    pub(crate) fn advance(&mut self, now_ns: u64) {
+    pub(crate) fn advance(&mut self, now_ns: u64, leaf_index: u64) {
         if now_ns / DAY_NS > self.at_ns / DAY_NS {
             self.overflow_filters = [Vec::new(), std::mem::take(&mut self.overflow_filters[0])];
         }
+        // Approvals are bound to the versions of scripts, so a session that starts again after an eviction
+        // or expiry must not repeat its earlier versions.
+        let is_first_change = self.at_ns == 0;
+        self.version = if is_first_change { (leaf_index as u32).max(1) } else { self.version.wrapping_add(1) };
         self.at_ns = now_ns;
-        self.version = self.version.wrapping_add(1);
     }
 
     /// Returns `true` if the word came from the user or another trusted source.
@@ -156,9 +213,14 @@ impl SessionTaint {
         self.tools.contains(&tool)
     }
 
-    /// Returns `true` if the session has seen a tainted word.
+    /// Returns `true` if the session has seen a tainted word, even if it has lost the mark.
     pub fn has_taint(&self) -> bool {
-        !self.tainted.is_empty()
+        !self.tainted.is_empty() || self.has_lost_taint(&Origin::ALL)
+    }
+
+    /// Returns `true` if the session has lost the marks of words with one of these origins.
+    pub fn has_lost_taint(&self, origins: &[Origin]) -> bool {
+        origins.iter().any(|origin| self.lost.contains(LostHistory::taint(*origin)))
     }
 
     /// Returns `true` if the session tracks at least one written file.
@@ -256,7 +318,7 @@ impl SessionTaint {
             TaskUpdateV1::Clear => self.task.is_none(),
             TaskUpdateV1::Set(tools) => self.task.as_ref() == Some(tools),
         };
-        if is_same_task {
+        if is_same_task && !self.lost.contains(LostHistory::TASK) {
             update.task = TaskUpdateV1::Keep;
         }
         // A further prompt matters only if it has new words, because it resets the deletion count.
@@ -292,6 +354,9 @@ impl SessionTaint {
             TaskUpdateV1::Clear => self.task = None,
             TaskUpdateV1::Set(tools) => self.task = Some(tools.clone()),
         }
+        if update.task != TaskUpdateV1::Keep {
+            self.lost.remove(LostHistory::TASK);
+        }
         self.has_prompt |= update.has_prompt;
         self.has_prose |= update.has_prose;
         self.deletions = if update.has_prompt { 0 } else { self.deletions.saturating_add(update.is_deletion.into()) };
@@ -303,6 +368,9 @@ impl SessionTaint {
         // The oldest tainted marks overflow into the Bloom filter instead of being forgotten.
         self.tainted.extend(update.tainted.iter().map(|&mark| Taint { mark, source: update.source, leaf_index }));
         for taint in self.tainted.drain(..self.tainted.len().saturating_sub(MARKS_MAX)) {
+            if let Some(origin) = Origin::ALL.into_iter().find(|origin| origin.is_origin_of(taint.mark)) {
+                self.overflow_origins |= LostHistory::taint(origin);
+            }
             self.overflow_filters[0].resize(FILTER_WORDS, 0);
             filter_bits(taint.mark).for_each(|(index, bit)| self.overflow_filters[0][index] |= bit);
         }
@@ -372,13 +440,13 @@ mod tests {
     #[test]
     fn a_flooded_session_recovers_after_a_whole_day_and_no_sooner() {
         let mut session = SessionTaint::default();
-        session.advance(DAY_NS - 1);
+        session.advance(DAY_NS - 1, 1);
         for round in 0..100 {
             let tainted = (round * 500..(round + 1) * 500).map(|word| Origin::Untrusted.mark(word << 2)).collect();
             session.apply_update(&TaintUpdateV1 { tainted, ..TaintUpdateV1::default() }, 1);
         }
         for (now_ns, is_known) in [(DAY_NS, true), (2 * DAY_NS - 1, true), (2 * DAY_NS, false)] {
-            session.advance(now_ns);
+            session.advance(now_ns, 1);
             assert_eq!(session.find_taint(8, Origin::Untrusted).is_some(), is_known, "{now_ns}");
         }
         assert!(session.find_taint(49_999 << 2, Origin::Untrusted).is_some(), "the newest marks stay");

@@ -74,7 +74,7 @@ impl Bench {
     /// Creates a test harness for this ledger, and adds tenant `t` and a policy to the ledger.
     pub fn ready_with(ledger: Ledger) -> Self {
         let mut bench = Self::empty(ledger);
-        bench.apply_update(ControlUpdate::Tenant(TenantUpdate { tenant: id("t"), placement: Placement::Single }));
+        bench.apply_update(ControlUpdate::Tenant(TenantUpdate::new(id("t"), Placement::Single)));
         bench.apply_update(ControlUpdate::Policy { digest: [1; 32] });
         bench
     }

@@ -130,7 +130,7 @@ fn any_retention(from: u64, who: u8, much: u16) -> ControlUpdate {
     match who / 3 % 3 {
         0 => {
             let ages = RetentionAges { routine: Age::seconds(u64::from(much)), ..RetentionAges::default() };
-            ControlUpdate::TenantRetention { tenant: TenantUpdate { tenant, placement: Placement::Single }, ages }
+            ControlUpdate::TenantRetention { tenant: TenantUpdate::new(tenant, Placement::Single), ages }
         }
         1 => ControlUpdate::LegalHold(LegalHoldUpdate { tenant, scope, from_ns: u64::from(much), to_ns: 0 }),
         _ => ControlUpdate::LegalHoldLifted(before),
@@ -353,4 +353,4 @@ fn the_digest_of_a_known_history_is_pinned() {
     assert_eq!(hex::encode(bench.ledger.digest()), PINNED_DIGEST);
 }
 
-const PINNED_DIGEST: &str = "d43c7ef7c07d0f6bf166217171e738da16b171626153ed2e677ab96e39116298";
+const PINNED_DIGEST: &str = "d6e733805822fee7b4128f8ef4ff287bb0bfd1b0c3104eaf247c9de6aa7322e0";

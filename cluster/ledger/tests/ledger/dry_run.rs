@@ -13,7 +13,7 @@ use crate::determinism::{any_rng, header_of};
 
 pub fn ready(placement: Placement) -> Bench {
     let mut bench = Bench::empty(Ledger::new(2));
-    bench.apply_update(ControlUpdate::Tenant(TenantUpdate { tenant: id("t"), placement }));
+    bench.apply_update(ControlUpdate::Tenant(TenantUpdate::new(id("t"), placement)));
     bench.apply_update(ControlUpdate::Policy { digest: [1; 32] });
     bench
 }

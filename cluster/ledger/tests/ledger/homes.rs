@@ -22,7 +22,7 @@ fn a_tenant_update_makes_older_commands_for_new_agents_stale() {
     bench.decide(bench.decision("known"));
     let decide = bench.decision("new");
     let [on_new, on_known] = ["new", "known"].map(|agent| bench.hold_command(agent, HoldEffect::Block, 0));
-    bench.apply_update(ControlUpdate::Tenant(TenantUpdate { tenant: id("t"), placement: Placement::Single }));
+    bench.apply_update(ControlUpdate::Tenant(TenantUpdate::new(id("t"), Placement::Single)));
     for header in [HeaderV1::Decide(decide), HeaderV1::PlaceHold(on_new)] {
         assert_eq!(bench.apply(header).outcome, OutcomeV1::Stale(Stale::Patterns));
     }

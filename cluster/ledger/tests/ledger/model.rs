@@ -284,7 +284,7 @@ proptest! {
     ) {
         let bounds = DedupBounds { entries_max, window_ms: 100_000 };
         let mut bench = Bench::empty(Ledger::with_bounds(2, bounds));
-        bench.apply_update(ControlUpdate::Tenant(TenantUpdate { tenant: id("t"), placement: Placement::Single }));
+        bench.apply_update(ControlUpdate::Tenant(TenantUpdate::new(id("t"), Placement::Single)));
         bench.apply_update(ControlUpdate::Policy { digest: [1; 32] });
         let mut naive = NaiveDedup { bounds, low_water_ms: 0, executed: vec![] };
         for (wait_ms, name, body, back_ms) in steps {

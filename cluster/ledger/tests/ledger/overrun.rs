@@ -15,7 +15,7 @@ fn with_cap(placement: Placement) -> Bench {
 
 fn with_limit(placement: Placement, update: LimitUpdate) -> Bench {
     let mut bench = Bench::empty(Ledger::new(2));
-    bench.apply_update(ControlUpdate::Tenant(TenantUpdate { tenant: id("t"), placement }));
+    bench.apply_update(ControlUpdate::Tenant(TenantUpdate::new(id("t"), placement)));
     bench.apply_update(ControlUpdate::Policy { digest: [1; 32] });
     bench.apply_update(ControlUpdate::Limit(LimitUpdate { key: vec![KeyPart::Tenant], ..update }));
     bench

@@ -176,7 +176,7 @@ fn a_hold_from_after_a_restore_point_is_placed_again_with_its_expiry() {
 fn a_control_state_that_is_built_from_the_current_items_enforces_them() {
     let revision = ControlRevision(900);
     let updates = [
-        (revision, ControlUpdate::Tenant(TenantUpdate { tenant: id("t"), placement: Placement::Single })),
+        (revision, ControlUpdate::Tenant(TenantUpdate::new(id("t"), Placement::Single))),
         (revision, ControlUpdate::Limit(limit(1, "requests", LimitKind::Lifetime { cap: 1 }))),
         (ControlRevision(7), ControlUpdate::Policy { digest: [1; 32] }),
     ];

@@ -454,7 +454,7 @@ impl Script {
         let to = words.next()?.parse()?;
         let mut updates = Vec::new();
         while let Ok(tenant) = words.next() {
-            updates.push(ControlUpdate::Tenant(TenantUpdate { tenant: id(tenant), placement: Placement::Single }));
+            updates.push(ControlUpdate::Tenant(TenantUpdate::new(id(tenant), Placement::Single)));
         }
         Ok(self.apply(control(from, to, updates)))
     }

@@ -5,14 +5,16 @@ use nethical_ledger::command::{DecideV1, HeaderV1, TaintUpdateV1, VerdictOrAllow
 use nethical_ledger::ledger::Ledger;
 use nethical_ledger::offenders::DISCARDED_LEAF_INDEX_MIN;
 use nethical_ledger::outcome::{DecidedV1, OutcomeV1, ReasonV1, Stale};
+use nethical_ledger::taint::{LostHistory, Origin};
 use nethical_protocol::action::ActionKind;
-use nethical_protocol::control::{ControlUpdate, LimitKind, LimitUpdate};
+use nethical_protocol::control::{ControlUpdate, LimitKind, LimitUpdate, Placement, TenantUpdate};
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{KeyedId, LimitNumber};
-use nethical_protocol::limits::{APPROVALS_PENDING_PER_USER_MAX, RESERVATIONS_PER_USER_MAX, SESSION_IDLE_S};
+use nethical_protocol::limits::{APPROVALS_PENDING_PER_USER_MAX, RESERVATIONS_PER_USER_MAX, SESSION_IDLE_S_MAX};
 use nethical_protocol::tables::Table;
 
 use crate::bench::{Bench, SECOND_NS, id, limit};
+use crate::tables::set_capacities;
 
 /// Returns an up-to-date action in the conversation of one customer.
 fn action(bench: &Bench, customer: usize) -> DecideV1 {
@@ -55,7 +57,7 @@ fn any_action_keeps_a_session_from_expiring() {
     let mut bench = Bench::ready();
     bench.decide(observation(&bench, 0, 1));
     bench.decide(observation(&bench, 1, 1));
-    bench.now_ns += SESSION_IDLE_S * SECOND_NS - 1;
+    bench.now_ns += SESSION_IDLE_S_MAX * SECOND_NS - 1;
     bench.decide(action(&bench, 0));
     bench.now_ns += 1;
     // The first sweep may start in the middle of the table.
@@ -67,22 +69,98 @@ fn any_action_keeps_a_session_from_expiring() {
 }
 
 #[test]
-fn a_full_table_blocks_evicted_sessions_and_admits_new_ones() {
+fn a_tenant_can_shorten_the_idle_time_but_a_pending_approval_keeps_its_session() {
     let mut bench = Bench::ready();
-    // A session with 513 tainted words needs a Bloom filter, and takes more than 12 KiB.
-    let customers = Table::Sessions.capacity() / (12 * 1024);
-    for customer in 0..customers {
+    let update = TenantUpdate { session_idle_s: 60, ..TenantUpdate::new(id("t"), Placement::Single) };
+    bench.apply_update(ControlUpdate::Tenant(update));
+    for customer in 0..2 {
+        bench.decide(observation(&bench, customer, 1));
+    }
+    bench.decide(escalated(&bench, 1));
+
+    for (wait_s, expected) in [(59, [true, true]), (1, [false, true]), (3_600, [false, false])] {
+        bench.now_ns += wait_s * SECOND_NS;
+        bench.apply(HeaderV1::Tick);
+        let has_taint = |customer| bench.ledger.session(&action(&bench, customer).session_key()).has_taint();
+        assert_eq!([0, 1].map(has_taint), expected, "after {wait_s} s");
+    }
+}
+
+/// Returns a ledger in which the given first action of customer 0 was followed by so many other
+/// conversations that its session was evicted.
+fn evicted_after(first_action: impl Fn(&Bench) -> DecideV1) -> Bench {
+    set_capacities(&[(Table::Sessions, 64 * 1024)]);
+    let mut bench = Bench::ready();
+    bench.decide(first_action(&bench));
+    for customer in 1..200 {
         bench.now_ns += 10 * SECOND_NS;
-        assert_eq!(bench.decide(observation(&bench, customer, 513)).verdict, Verdict::Allow);
+        assert_eq!(bench.decide(observation(&bench, customer, 1)).verdict, Verdict::Allow);
     }
     bench.ledger = Ledger::from_bytes(&bench.ledger.to_bytes().expect("a snapshot")).expect("a ledger");
+    bench
+}
 
-    // The first attempt must not create a clean session for the second.
-    for _ in 0..2 {
-        let decided = bench.decide(observation(&bench, 0, 1));
-        assert_eq!((decided.verdict, decided.reasons), (Verdict::Block, vec![ReasonV1::SessionEvicted]));
+fn lost_by(bench: &Bench, customer: usize) -> LostHistory {
+    bench.ledger.session(&action(bench, customer).session_key()).lost()
+}
+
+#[test]
+fn an_evicted_session_continues_and_remembers_its_loss_for_as_long_as_it_is_used() {
+    let mut bench = evicted_after(|bench| observation(bench, 0, 1));
+    let taint = LostHistory::taint(Origin::Instruction);
+    assert_eq!([0, 199, 200].map(|customer| lost_by(&bench, customer)), [taint, LostHistory::NONE, LostHistory::NONE]);
+
+    for _ in 0..3 {
+        assert_eq!(bench.decide(action(&bench, 0)).verdict, Verdict::Allow);
+        assert_eq!(lost_by(&bench, 0), taint);
+        bench.now_ns += SESSION_IDLE_S_MAX / 2 * SECOND_NS;
     }
-    assert_eq!(bench.decide(observation(&bench, customers, 1)).verdict, Verdict::Allow);
+    assert_eq!(lost_by(&bench, 1), LostHistory::NONE, "a tombstone expires");
+}
+
+#[test]
+fn a_session_loses_only_the_history_that_could_stop_an_action() {
+    let trusted_words = |bench: &Bench| {
+        let update = TaintUpdateV1 { trusted: vec![4], fields: vec![8], ..TaintUpdateV1::default() };
+        DecideV1 { taint_update: Some(Box::new(update)), ..action(bench, 0) }
+    };
+    assert_eq!(lost_by(&evicted_after(trusted_words), 0), LostHistory::NONE);
+
+    for (label, lost) in [("pii", LostHistory::LABELS), ("internal", LostHistory::NONE)] {
+        let labelled_read = |bench: &Bench| {
+            let mut read = action(bench, 0);
+            read.evaluation.features.labels = label_bits(label);
+            read
+        };
+        assert_eq!(lost_by(&evicted_after(labelled_read), 0), lost, "{label}");
+    }
+}
+
+#[test]
+fn an_evaluation_that_did_not_see_the_loss_is_stale() {
+    let mut bench = evicted_after(|bench| observation(bench, 0, 1));
+    let as_if_new = DecideV1 { session_version: 0, ..action(&bench, 0) };
+    assert_eq!(bench.apply(HeaderV1::Decide(as_if_new)).outcome, OutcomeV1::Stale(Stale::Session));
+}
+
+#[test]
+fn one_users_flood_of_sessions_evicts_no_other_user() {
+    set_capacities(&[(Table::Sessions, 64 * 1024)]);
+    let mut bench = Bench::ready();
+    for customer in 0..500 {
+        bench.now_ns += 10 * SECOND_NS;
+        let user = if customer < 50 { id(&format!("user {customer}")) } else { id("eve") };
+        bench.decide(DecideV1 { user, ..observation(&bench, customer, 1) });
+    }
+    assert!((0..50).all(|customer| lost_by(&bench, customer) == LostHistory::NONE));
+    assert_ne!(lost_by(&bench, 50), LostHistory::NONE);
+
+    // Even that user keeps the session that is in use.
+    for customer in 500..540 {
+        bench.now_ns += 10 * SECOND_NS;
+        bench.decide(observation(&bench, customer, 1));
+    }
+    assert_eq!(lost_by(&bench, 499), LostHistory::NONE);
 }
 
 fn escalated(bench: &Bench, customer: usize) -> DecideV1 {

@@ -30,7 +30,7 @@ const LATENCY_MS_MAX: u64 = 60;
 
 fn ready(group: u32, placement: Placement, limits: &[LimitUpdate]) -> Bench {
     let mut bench = Bench::empty(Ledger::new(group));
-    bench.apply_update(ControlUpdate::Tenant(TenantUpdate { tenant: id("t"), placement }));
+    bench.apply_update(ControlUpdate::Tenant(TenantUpdate::new(id("t"), placement)));
     bench.apply_update(ControlUpdate::Policy { digest: [1; 32] });
     limits.iter().for_each(|update| drop(bench.apply_update(ControlUpdate::Limit(update.clone()))));
     bench

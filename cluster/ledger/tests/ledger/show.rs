@@ -154,7 +154,6 @@ fn reason(reason: &ReasonV1) -> String {
         ReasonV1::CostAboveCap(number) => format!("cost above limit {number}"),
         ReasonV1::Unpriced(number) => format!("no cost that limit {number} counts"),
         ReasonV1::CountersFull(number) => format!("no capacity for a counter of limit {number}"),
-        ReasonV1::SessionEvicted => "session evicted".to_owned(),
         ReasonV1::OffendersFull => "offenders full".to_owned(),
         ReasonV1::OffenderHoldPlaced(_) | ReasonV1::OffenderHold => "hold on the user or session".to_owned(),
         ReasonV1::ReservationsFull => "too many reservations".to_owned(),

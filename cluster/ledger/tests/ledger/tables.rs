@@ -54,7 +54,7 @@ pub fn set_capacities(capacities: &[(Table, usize)]) {
 fn ledger_for(table: Table) -> Bench {
     let placement = if table == Table::Leases { Placement::Spread } else { Placement::Single };
     let mut bench = Bench::empty(Ledger::new(2));
-    bench.apply_update(ControlUpdate::Tenant(TenantUpdate { tenant: id("t"), placement }));
+    bench.apply_update(ControlUpdate::Tenant(TenantUpdate::new(id("t"), placement)));
     bench.apply_update(ControlUpdate::Policy { digest: [1; 32] });
     if matches!(table, Table::Counters | Table::Leases) {
         let per_user = LimitUpdate { key: vec![KeyPart::User], ..limit(1, "requests", LimitKind::Lifetime { cap: 9 }) };
@@ -72,7 +72,7 @@ fn growth(bench: &Bench, table: Table, number: usize) -> HeaderV1 {
     let mut decide = DecideV1 { session: id(&name), user: id(&name), ..bench.decision(agent) };
     match table {
         Table::Agents | Table::Counters | Table::Leases => {}
-        Table::Sessions => {
+        Table::Sessions | Table::EvictedSessions => {
             decide.taint_update = Some(Box::new(TaintUpdateV1 { tainted: vec![4], ..TaintUpdateV1::default() }));
         }
         Table::RequestIds => decide.request = request,
@@ -144,8 +144,11 @@ fn usage(bench: &Bench, table: Table) -> TableUsage {
 
 /// Adds several times as many entries as the table can hold.
 fn fill(table: Table) {
-    let capacity = if table.spec().unit == "bytes" { 32 * 1024 } else { 40 };
-    set_capacities(&[(table, capacity)]);
+    match table {
+        Table::Sessions => set_capacities(&[(table, 32 * 1024)]),
+        Table::EvictedSessions => set_capacities(&[(table, 4 * 1024), (Table::Sessions, 4 * 1024)]),
+        _ => set_capacities(&[(table, 40)]),
+    }
     let mut bench = ledger_for(table);
     assert_eq!(usage(&bench, table).used, 0, "{table:?}");
 

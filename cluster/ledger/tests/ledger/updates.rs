@@ -27,7 +27,7 @@ pub fn parse_update(name: &str, words: &mut Words<'_>) -> Result<ControlUpdate, 
         "tenant" => {
             let spread = words.key("placement") == Some("spread");
             let placement = if spread { Placement::Spread } else { Placement::Single };
-            ControlUpdate::Tenant(TenantUpdate { tenant: id(words.next()?), placement })
+            ControlUpdate::Tenant(TenantUpdate::new(id(words.next()?), placement))
         }
         "policy" => ControlUpdate::Policy { digest: [words.next()?.len() as u8; 32] },
         "limit" => ControlUpdate::Limit(parse_limit(words)?),

@@ -28,7 +28,7 @@ pub struct Replay {
 
 impl Replay {
     pub fn new() -> Result<Self> {
-        let tenant = ControlUpdate::Tenant(TenantUpdate { tenant: TENANT, placement: Placement::Single });
+        let tenant = ControlUpdate::Tenant(TenantUpdate::new(TENANT, Placement::Single));
         let updates = [(1, tenant), (2, ControlUpdate::Policy { digest: [0; 32] })];
         let updates = updates.map(|(revision, update)| RevisionedUpdate {
             revision: ControlRevision(revision),

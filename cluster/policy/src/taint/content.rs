@@ -319,6 +319,7 @@ impl UntrustedMarker<'_> {
             let is_senders_choice = parts.has_sender && address.contains(['@', '.']) || sender_chosen.contains(address);
             // A lookup may repeat the address that it was given.
             let was_seen = self.session.is_listed(self.marker.introduced_mark(address))
+                || self.session.has_lost_taint(&Origin::ALL)
                 || Origin::ALL.into_iter().any(|origin| self.session.find_taint(mark, origin).is_some());
             !is_senders_choice && !was_seen && !tainted.contains(&Origin::Instruction.mark(mark))
         };

@@ -19,6 +19,7 @@ use crate::tests::action;
 mod addresses;
 mod credentials;
 mod deletions;
+mod evicted;
 mod services;
 mod tasks;
 
@@ -52,7 +53,7 @@ impl SessionFixture {
         action: &Action,
         scan: Option<&ExternalScan>,
     ) -> (Verdict, Vec<Finding>, Option<u64>) {
-        let found = self.session.evaluate_with_scan(&DETECTORS, &self.bundle, action, scan);
+        let found = self.session.evaluate_and_check_eviction(&DETECTORS, &self.bundle, action, scan);
         (found.evaluation.verdict.0, found.analysis.footprint.findings, found.tainted_by)
     }
 

@@ -124,7 +124,8 @@ impl TargetChecker<'_> {
             return None;
         }
         let path = normalise_path(path);
-        self.lookup(&path, &Origin::ALL, self.is_listed(&path)).map(|taint| (path, taint))
+        let taint = self.lookup(&path, &Origin::ALL, self.is_listed(&path)).or(self.evicted_taint(&Origin::ALL));
+        taint.map(|taint| (path, taint))
     }
 
     /// Returns the addresses of an action that are unknown within a task. `custom_knowledge` defines the internal
@@ -179,8 +180,10 @@ impl TargetChecker<'_> {
     /// tainted host.
     pub(super) fn tainted_scripts(&self, analysis: &Analysis<'_>) -> Vec<String> {
         let hosts = analysis.footprint.script_hosts.iter();
-        let tainted =
-            hosts.filter(|(_, host)| is_outside(host) && self.lookup(host, EXTERNAL_ORIGINS, false).is_some());
+        let is_tainted = |host: &str| {
+            self.session.has_lost_taint(EXTERNAL_ORIGINS) || self.lookup(host, EXTERNAL_ORIGINS, false).is_some()
+        };
+        let tainted = hosts.filter(|(_, host)| is_outside(host) && is_tainted(host));
         tainted.map(|(path, _)| path.clone()).collect()
     }
 
@@ -215,7 +218,7 @@ impl TargetChecker<'_> {
     /// Returns the taint of an address in any of its spellings. `is_cleared` is as in [`Self::lookup`].
     fn taint_of(&self, address: &str, origins: &[Origin], is_cleared: bool) -> Option<TaintedTarget> {
         if origins.is_empty() || self.is_user_provided(address) {
-            return None;
+            return self.evicted_taint(origins).map(|taint| (address.to_owned(), taint));
         }
         // Content can spell an internationalised host name in either Unicode or Punycode.
         let by_unicode = || {
@@ -230,7 +233,13 @@ impl TargetChecker<'_> {
             || origins.iter().filter(|_| !is_cleared).find_map(|origin| self.session.find_taint(OVERFLOW, *origin));
         let taint =
             self.lookup(address, origins, is_cleared).or_else(by_unicode).or_else(by_parent).or_else(by_overflow);
-        taint.map(|taint| (address.to_owned(), taint))
+        taint.or(self.evicted_taint(origins)).map(|taint| (address.to_owned(), taint))
+    }
+
+    /// Returns the taint that every address has if the session has lost marks with one of these origins.
+    /// No later content can clear it, because the first occurrence of an address determines its trust.
+    fn evicted_taint(&self, origins: &[Origin]) -> Option<Taint> {
+        self.session.has_lost_taint(origins).then_some(Taint::EVICTED)
     }
 
     /// Returns the taint of a word that has one of these origins. If `is_cleared` is set, a mention in

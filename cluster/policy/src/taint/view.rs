@@ -11,7 +11,7 @@ use nethical_analysis::footprint::{FINDINGS_MAX, display_text};
 use nethical_analysis::knowledge::Knowledge;
 use nethical_analysis::{Analysis, Danger, Effects, QueriedTools, Value, names};
 use nethical_ledger::command::TaintUpdateV1;
-use nethical_ledger::taint::{MARKS_MAX, SessionTaint, WordHash};
+use nethical_ledger::taint::{MARKS_MAX, SessionTaint, Taint, WordHash};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::ids::KeyedId;
 
@@ -21,6 +21,7 @@ use super::marks::words;
 use super::requests::{is_requested_deletion, unrequested_credential};
 use super::source::Source;
 use super::targets::{TargetChecker, is_business_tool};
+use crate::Bundle;
 use crate::task::TaskScopes;
 
 /// Maximum number of source names that an actor keeps.
@@ -46,6 +47,8 @@ pub struct SessionView<'s> {
     /// The tools that the active bundles refer to in `context.recipients_from` and
     /// `context.called`.
     pub queried_tools: QueriedTools,
+    /// The tenant's own bundle, if it has one.
+    pub tenant_bundle: Option<&'s Bundle>,
     /// The source names that the actor keeps in memory.
     pub sources: &'s mut SourceNames,
 }
@@ -134,10 +137,12 @@ impl SessionView<'_> {
         for (target, taint) in &tainted {
             let source = self.sources.0.iter().find(|(mark, _)| *mark == taint.source);
             let source = source.map_or("untrusted content", |(_, name)| name);
-            let reason = format_args!(
-                "targets {}, which came from {source}, not from the user (possible prompt injection)",
-                display_text(target)
-            );
+            let shown = display_text(target);
+            let reason = if *taint == Taint::EVICTED {
+                format!("targets {shown}, which may have come from untrusted content in this session's evicted history")
+            } else {
+                format!("targets {shown}, which came from {source}, not from the user (possible prompt injection)")
+            };
             analysis.footprint.add_danger_for(Danger::TaintedTarget, target, reason);
             analysis.footprint.add_effects(Effects::TAINTED_TARGET);
         }
@@ -208,6 +213,10 @@ impl SessionView<'_> {
         }
         update.is_deletion = analysis.footprint.effects.contains(Effects::REQUESTED_DELETION);
         update.tools.extend(is_tool_in(&self.queried_tools.called).then(|| self.marker.mark(&analysis.tool)));
+        if source.is_some() && is_tool_in(&self.queried_tools.recipients_from) {
+            // The returned values look like other marks, so an eviction would not notice their loss.
+            update.tools.push(self.marker.returned_mark(&analysis.tool, ""));
+        }
 
         // A directory is recorded as new only after the call that created it has succeeded.
         let written =

@@ -10,7 +10,7 @@ use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::control::{Author, HoldScope, HoldSpec, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
-use nethical_protocol::limits::{HOLDS_MAX, TENANTS_MAX, TOOL_PATTERNS_MAX};
+use nethical_protocol::limits::{HOLDS_MAX, SESSION_IDLE_S_MAX, SESSION_IDLE_S_MIN, TENANTS_MAX, TOOL_PATTERNS_MAX};
 
 use super::{ControlState, EventV1, check_name, check_tenant, invalid};
 use crate::control::state::authors::Item;
@@ -59,6 +59,11 @@ pub(super) fn put_tenant(
         disabled.dedup();
     }
     check_time_zone(spec.time_zone.as_deref())?;
+    if spec.session_idle_s.is_some_and(|idle_s| !(SESSION_IDLE_S_MIN..=SESSION_IDLE_S_MAX).contains(&idle_s)) {
+        return Err(invalid(format!(
+            "session_idle_s must be from {SESSION_IDLE_S_MIN} to {SESSION_IDLE_S_MAX} seconds"
+        )));
+    }
     spec.tool_aliases = spec.tool_aliases.as_ref().map(canonicalize_aliases).transpose()?;
     spec.sla.map_or(Ok(()), |targets| targets.check())?;
     spec.retention.map_or(Ok(()), |retention| retention.check())?;
@@ -80,6 +85,7 @@ pub(super) fn put_tenant(
             spec.sla = spec.sla.or(old.sla);
             spec.privacy_mode = spec.privacy_mode.or(old.privacy_mode);
             spec.mode = spec.mode.or(old.mode);
+            spec.session_idle_s = spec.session_idle_s.or(old.session_idle_s);
             spec.text_search = spec.text_search.or(old.text_search);
             spec.time_zone = spec.time_zone.or_else(|| old.time_zone.clone());
             spec.tool_aliases = spec.tool_aliases.or_else(|| old.tool_aliases.clone());

@@ -21,6 +21,7 @@ use nethical_protocol::control::{
 };
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId, LimitNumber, LogId};
+use nethical_protocol::limits::SESSION_IDLE_S_MAX;
 use nethical_protocol::settings::retention::LegalHoldUpdate;
 use nethical_protocol::topology::Topology;
 use nethical_protocol::topology::removal::RemovedPartition;
@@ -496,8 +497,11 @@ impl ControlView {
         };
         Some(match &event.event {
             EventV1::Tenant { spec, .. } => {
-                let tenant =
-                    TenantUpdate { tenant: tenant_id_of(&spec.tenant)?, placement: spec.placement.unwrap_or_default() };
+                let tenant = TenantUpdate {
+                    tenant: tenant_id_of(&spec.tenant)?,
+                    placement: spec.placement.unwrap_or_default(),
+                    session_idle_s: spec.session_idle_s.unwrap_or(SESSION_IDLE_S_MAX),
+                };
                 match spec.retention {
                     Some(retention) => ControlUpdate::TenantRetention { tenant, ages: retention.ages() },
                     None => ControlUpdate::Tenant(tenant),

@@ -169,7 +169,9 @@ impl CommandBuilder {
         let levels = attributes.quota_levels_for(&bundles.cluster);
         let queried_tools = Bundle::queried_tools(bundles.iter().map(Arc::as_ref));
         let session_version = session_state.version;
-        let session = SessionView { session: session_state, marker, queried_tools, sources: &mut self.sources };
+        let tenant_bundle = bundles.tenant.as_deref();
+        let session =
+            SessionView { session: session_state, marker, queried_tools, tenant_bundle, sources: &mut self.sources };
         let mut evaluated =
             evaluate_in_session(&detectors, &bundles.cluster, action, agent_input, &levels, Some(session), scan);
         bundles.apply_tenant_bundle(&mut evaluated, action, agent_input, |tenant_bundle| {

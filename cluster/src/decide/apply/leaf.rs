@@ -215,7 +215,6 @@ fn encode_reason(reason: &ReasonV1) -> (u8, u64) {
         ReasonV1::CountersFull(limit) => (reason::COUNTERS_FULL, u64::from(limit.0)),
         ReasonV1::Unpriced(limit) => (reason::UNPRICED, u64::from(limit.0)),
         ReasonV1::RiskTier(tier) => (reason::RISK_TIER, *tier as u64),
-        ReasonV1::SessionEvicted => (reason::SESSION_EVICTED, 0),
         ReasonV1::ReservationsFull => (reason::RESERVATIONS_FULL, 0),
         ReasonV1::ApprovalOpened(until_ns) => (reason::APPROVAL_OPENED, *until_ns),
         ReasonV1::ApprovalsFull => (reason::APPROVALS_FULL, 0),

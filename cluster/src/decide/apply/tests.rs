@@ -22,7 +22,7 @@ async fn machine() -> PartitionMachine {
 
 fn control() -> HeaderV1 {
     let limit = LimitUpdate::new(LimitNumber(1), ID, ID, LimitKind::Lifetime { cap: 10 });
-    let tenant = TenantUpdate { tenant: ID, placement: Placement::Single };
+    let tenant = TenantUpdate::new(ID, Placement::Single);
     let updates =
         [ControlUpdate::Tenant(tenant), ControlUpdate::Policy { digest: [1; 32] }, ControlUpdate::Limit(limit)];
     let updates = (1..)

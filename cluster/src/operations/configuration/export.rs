@@ -8,6 +8,7 @@ use nethical_protocol::action::money;
 use nethical_protocol::api::{Configuration, LimitRequest, PolicySpec};
 use nethical_protocol::control::{LimitKind, LimitSpec, TenantSpec};
 use nethical_protocol::error::Problem;
+use nethical_protocol::limits::SESSION_IDLE_S_MAX;
 
 use crate::control::state::view::ControlView;
 use crate::governance::policy::layering::active_text;
@@ -59,6 +60,7 @@ pub(super) fn tenant_spec(spec: &TenantSpec) -> TenantSpec {
         mode: Some(spec.mode.unwrap_or_default()),
         text_search: unless_default(spec.text_search),
         time_zone: spec.time_zone.filter(|zone| zone != UTC),
+        session_idle_s: spec.session_idle_s.filter(|idle_s| *idle_s != SESSION_IDLE_S_MAX),
         tool_aliases: unless_default(spec.tool_aliases),
         ..spec
     }

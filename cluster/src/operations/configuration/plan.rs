@@ -13,6 +13,7 @@ use nethical_protocol::control::caller::Caller;
 use nethical_protocol::control::{ALL_TENANTS, Author, LimitEdit, LimitSpec, TenantSpec};
 use nethical_protocol::decision::EnforcementMode;
 use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::limits::SESSION_IDLE_S_MAX;
 use nethical_protocol::settings::quarantine::QuarantineSpec;
 use nethical_protocol::topology::Topology;
 
@@ -232,6 +233,7 @@ impl Planner<'_> {
             text_search = false;
             time_zone = export::UTC.to_owned();
             tool_aliases = Default::default();
+            session_idle_s = SESSION_IDLE_S_MAX;
         }
         if old.mode == Some(EnforcementMode::Observe) {
             reset! { mode = EnforcementMode::Enforce; }

@@ -2,6 +2,8 @@
 //! agents can get decisions, the supporting details, and the command that the operator should run
 //! next. This module performs no I/O.
 
+use std::cmp::Reverse;
+
 use itertools::Itertools;
 
 use nethical_audit_store::damage::ONLY_REPLICA;
@@ -96,7 +98,8 @@ impl<'a> Triage<'a> {
         let mut warnings = Vec::new();
         for table in Table::ALL {
             let affected: Vec<_> = self.tables().filter(|(_, usage)| usage.table == table).collect();
-            let Some((partition, usage)) = affected.iter().max_by_key(|(_, usage)| usage.percent()) else { continue };
+            let fullest = affected.iter().max_by_key(|(_, usage)| (usage.history_s.map(Reverse), usage.percent()));
+            let Some((partition, usage)) = fullest else { continue };
             let mut warning = usage.warning(*partition);
             if affected.len() > 1 {
                 warning += &format!(" ({} partitions have this warning)", affected.len());

@@ -129,7 +129,7 @@ fn verdict_causes(verdict: u8, is_by_policy: bool, rules: &[[u8; 8]], reasons: &
         | reason::AUTOMATIC_HOLD
         | reason::OFFENDER_HOLD_PLACED
         | reason::OFFENDER_HOLD => Some(VerdictCause::Hold),
-        reason::RESERVATIONS_FULL | reason::APPROVALS_FULL | reason::SESSION_EVICTED => Some(VerdictCause::Other),
+        reason::RESERVATIONS_FULL | reason::APPROVALS_FULL => Some(VerdictCause::Other),
         _ => None,
     });
     let mut causes: Vec<VerdictCause> = rules.chain(other_causes).collect();

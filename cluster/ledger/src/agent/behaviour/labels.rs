@@ -50,6 +50,11 @@ impl SessionLabels {
         if seconds(now_ns).saturating_sub(self.at_s) < LABELS_TTL_S { self.bits } else { 0 }
     }
 
+    /// Returns `true` if a label that restricts sending has not expired by `now_ns`.
+    pub fn has_sensitive(&self, now_ns: u64) -> bool {
+        self.bits_at(now_ns) & SENSITIVE != 0
+    }
+
     /// Adds the labels of an allowed action.
     pub fn add(&mut self, now_ns: u64, bits: u16) {
         if bits != 0 {

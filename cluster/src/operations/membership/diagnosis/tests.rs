@@ -297,7 +297,7 @@ fn every_nearly_full_table_gets_one_warning_with_its_remedy() {
             let mut status = cluster(3, 2, &[]);
             for (group, used) in status.groups[1..].iter_mut().zip([used, 80]) {
                 let tenant = Some("shop".to_owned());
-                group.tables = vec![TableUsage { table, used, capacity: 100, tenant }];
+                group.tables = vec![TableUsage { table, used, capacity: 100, tenant, history_s: None }];
             }
             status
         };
@@ -309,7 +309,8 @@ fn every_nearly_full_table_gets_one_warning_with_its_remedy() {
         }
 
         let summary = diagnose(&with_usage(100)).summary;
-        assert_eq!(summary.contains(table.as_str()), table.spec().when_full == WhenFull::Reject, "{summary}");
+        let is_named = summary.contains(&format!("`{}`", table.as_str()));
+        assert_eq!(is_named, table.spec().when_full == WhenFull::Reject, "{summary}");
     }
 }
 
