@@ -177,6 +177,10 @@ pub struct EntryPage {
     /// Permanently lost records that may have matched the query. Every page lists them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_records: Vec<LostRecords>,
+    /// Records that the request's cursor had passed, and that a restore has discarded since. The page
+    /// resumes before them, because new records reuse their indexes. Only that page lists them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub discarded_records: Vec<LostRecords>,
     /// Homes (sets of partitions) that are omitted because data residency does not allow this node
     /// to read them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

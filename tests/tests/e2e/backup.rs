@@ -268,6 +268,37 @@ fn a_restore_does_not_silently_drop_availability_zones() {
 }
 
 #[test]
+fn an_export_resumes_without_a_gap_after_a_restore_that_discarded_records() {
+    const EXPORT: &str = "nethical audit export --tenant bank --out trail";
+
+    let mut cluster = BackedUpCluster::with_layout(&[1], 1, "--backup $BACKUP", None);
+    cluster.complete_backup();
+    cluster.machines.kill("zoo");
+    cluster.run_ok("cp -a backup earlier");
+    cluster.machines.start("zoo", &[1]);
+    cluster.wait_until_healthy();
+    assert_eq!(["discarded"; 20].map(|agent| cluster.verdict(agent, "read")), ["allow"; 20]);
+    cluster.run_ok(EXPORT);
+    cluster.machines.kill("zoo");
+
+    let successor = cluster.successor.clone();
+    cluster.run_ok(&format!(
+        "rm -r backup && mv earlier backup && \
+         nethical init zoo2 --restore $BACKUP --take-over --cluster zoo --region eu-west-1 --host {successor}"
+    ));
+    cluster.machines.set_variable("NETHICAL_ENDPOINT", endpoint(&successor));
+    cluster.machines.start("zoo2", &[1]);
+    cluster.wait_until_healthy();
+    cluster.run_ok("nethical hold lift --all");
+    assert_eq!(["later"; 5].map(|agent| cluster.verdict(agent, "read")), ["allow"; 5]);
+
+    let printed = cluster.run_ok(EXPORT);
+    assert_eq!(cluster.run_ok("grep -c later trail").trim(), "5");
+    assert!(printed.contains("a restore has discarded audit records"), "{printed}");
+    assert!(!cluster.run_ok(EXPORT).contains("discarded"));
+}
+
+#[test]
 fn a_restored_directory_that_is_deployed_again_reports_its_own_address() {
     let mut cluster = BackedUpCluster::with_layout(&[1], 1, "--backup $BACKUP", None);
     cluster.complete_backup();

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cursor::Cursor;
+use cursor::{Cursor, History};
 use futures::future::join_all;
 
 use nethical_analysis::names;
@@ -28,7 +28,7 @@ use nethical_audit_store::search::{Hit, Order, Search, SearchResult, TextFilter}
 use nethical_audit_store::text::words::TextQuery;
 use nethical_env::timeout;
 use nethical_policy::rule_hash;
-use nethical_protocol::api::{EntryPage, EntryQuery, EntryView};
+use nethical_protocol::api::{EntryPage, EntryQuery, EntryView, LostRecords};
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
@@ -136,6 +136,7 @@ pub async fn list_entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result
         more: has_more,
         missing_partitions,
         lost_records,
+        discarded_records: page_request.discarded_records,
         remote_homes,
         cursors,
     })
@@ -146,6 +147,8 @@ struct PageRequest {
     request: SearchRequestV1,
     text: Option<TextQuery>,
     cursor: Cursor,
+    /// The records that the cursor had passed, and that a restore has discarded since.
+    discarded_records: Vec<LostRecords>,
     limit: usize,
     /// Whether the query came without a cursor.
     is_first_page: bool,
@@ -172,8 +175,13 @@ impl PageRequest {
         let request =
             SearchRequestV1 { ascending, text_query: query.text.clone(), ..newest_first_request(filter, limit) };
         let query_hash = query_hash_of(&request, query.group);
-        let start = Cursor { ascending, query_hash, ..Cursor::default() };
-        let cursor = match &query.cursor {
+        let topology = reader.topology.latest();
+        let Some(bootstrap_record) = reader.topology.bootstrap_record() else {
+            return Err(Problem::new(Code::NotReady, "this node is starting; try again").retry_after_ms(200));
+        };
+        let history = History::of(&topology, &bootstrap_record.cluster_id);
+        let start = Cursor { history, ascending, query_hash, ..Cursor::default() };
+        let mut cursor = match &query.cursor {
             None if query.from_end && !ascending => return Err(malformed("from_end needs order=asc")),
             None if query.from_end => {
                 let since_ns = reader.replicas.log_now_ns().saturating_sub(CLOCK_SKEW_MARGIN.as_nanos() as u64).max(1);
@@ -183,6 +191,7 @@ impl PageRequest {
             Some(text) => Cursor::parse(text)
                 .ok_or_else(|| malformed("invalid cursor: send the cursor of the previous page unchanged"))?,
         };
+        let discarded_records = cursor.move_to(history, &topology)?;
         if (cursor.ascending, cursor.query_hash) != (ascending, query_hash) {
             return Err(malformed(
                 "the cursor belongs to a different query: use the same filters, partition and order for every page",
@@ -198,7 +207,15 @@ impl PageRequest {
 
         let request = SearchRequestV1 { filter, ..request };
         let is_first_page = query.cursor.is_none();
-        Ok(Self { request, text, cursor, limit, is_first_page, with_cursors: query.cursors && ascending })
+        Ok(Self {
+            request,
+            text,
+            cursor,
+            discarded_records,
+            limit,
+            is_first_page,
+            with_cursors: query.cursors && ascending,
+        })
     }
 }
 

@@ -9,7 +9,7 @@ use indicatif::ProgressBar;
 use itertools::Itertools;
 
 use nethical_protocol::action::money;
-use nethical_protocol::api::{EntryPage, EntryQuery, EntryView, ListEntries};
+use nethical_protocol::api::{EntryPage, EntryQuery, EntryView, ListEntries, LostRecords};
 use nethical_protocol::decision::Decision;
 use nethical_protocol::time::rfc3339;
 
@@ -217,6 +217,12 @@ impl Pager {
     pub async fn next(&mut self) -> anyhow::Result<EntryPage> {
         let started = Instant::now();
         let mut page = self.admin.call(ListEntries { query: self.query.clone() }).await?;
+        for LostRecords { partition, first, last } in &page.discarded_records {
+            output::eprint_line(&format!(
+                "warning: a restore has discarded audit records {first} to {last} of partition {partition}, which \
+                 earlier output may contain; resuming with the records that replaced them"
+            ));
+        }
         for remote in std::mem::take(&mut page.remote_homes) {
             let home = Some(remote.home.clone());
             let cursor = Some(page.cursor.clone());

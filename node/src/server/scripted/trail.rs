@@ -59,6 +59,7 @@ impl Trail {
             more: end < self.size,
             missing_partitions: self.unreachable.clone(),
             lost_records: Vec::new(),
+            discarded_records: Vec::new(),
             remote_homes: Vec::new(),
             cursors,
         })

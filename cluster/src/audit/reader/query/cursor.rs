@@ -3,10 +3,10 @@
 //!
 //! The text form is the base64url encoding of these fields:
 //!
-//! 1. The version, 1 or 2.
+//! 1. The version, which is 3.
 //! 2. The sort order: 0 for newest first, 1 for oldest first.
 //! 3. The `u32` checksum of the query.
-//! 4. In version 2 only, the earliest log time to return, which must not be 0.
+//! 4. The cluster, the era, and the earliest log time to return.
 //! 5. The number of groups.
 //! 6. The id and position of each group, in ascending order of id.
 //! 7. The provisional positions, in the same form as 5 and 6.
@@ -19,17 +19,42 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-const VERSION: u8 = 1;
-const VERSION_WITH_SINCE: u8 = 2;
+use nethical_protocol::api::LostRecords;
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::GroupId;
+use nethical_protocol::topology::Topology;
+
+use super::CLOCK_SKEW_MARGIN;
+
+const VERSION: u8 = 3;
 /// Maximum number of groups in a cursor. In the worst case, their positions take 20 KB.
 const GROUPS_MAX: u64 = 1_024;
 /// Maximum length of an encoded cursor, in bytes.
 const TEXT_BYTES_MAX: usize = 48 * 1024;
 
+/// Identifies the audit logs to which positions refer. Other clusters and eras use the same leaf indexes
+/// for other records.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct History {
+    /// The first bytes of the id that the cluster had before any restore.
+    cluster: u64,
+    era: u32,
+}
+
+impl History {
+    /// Returns the history of the cluster that now has this topology and id.
+    pub(super) fn of(topology: &Topology, cluster_id: &[u8; 32]) -> Self {
+        let first_id = topology.restores.first().map_or(cluster_id, |restore| &restore.former_cluster_id);
+        let cluster = u64::from_le_bytes(*first_id.first_chunk().expect("an id has 32 bytes"));
+        Self { cluster, era: topology.era() }
+    }
+}
+
 /// The position of a query in each Raft group's audit log. A position is the leaf index at which
 /// the search continues, as defined by `Search::from`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Cursor {
+    pub(super) history: History,
     /// `true` if the query returns the oldest entries first.
     pub(super) ascending: bool,
     /// CRC-32C of the query.
@@ -46,11 +71,10 @@ pub(super) struct Cursor {
 impl Cursor {
     /// Encodes the cursor for clients.
     pub(super) fn to_text(&self) -> String {
-        let version = if self.since_ns == 0 { VERSION } else { VERSION_WITH_SINCE };
-        let mut bytes = vec![version, u8::from(self.ascending)];
+        let mut bytes = vec![VERSION, u8::from(self.ascending)];
         bytes.extend_from_slice(&self.query_hash.to_le_bytes());
-        if version == VERSION_WITH_SINCE {
-            write_varint(&mut bytes, self.since_ns);
+        for number in [self.history.cluster, u64::from(self.history.era), self.since_ns] {
+            write_varint(&mut bytes, number);
         }
         for positions in [&self.positions, &self.provisional] {
             write_varint(&mut bytes, positions.len() as u64);
@@ -74,16 +98,58 @@ impl Cursor {
             return None;
         }
         let ([version, ascending, query_hash @ ..], mut rest) = covered.split_first_chunk::<6>()?;
-        let since_ns = match *version {
-            VERSION => 0,
-            VERSION_WITH_SINCE => read_varint(&mut rest).filter(|since_ns| *since_ns > 0)?,
-            _ => return None,
-        };
+        if *version != VERSION {
+            return None;
+        }
+        let cluster = read_varint(&mut rest)?;
+        let history = History { cluster, era: u32::try_from(read_varint(&mut rest)?).ok()? };
+        let since_ns = read_varint(&mut rest)?;
         let positions = read_positions(&mut rest)?;
         let provisional = read_positions(&mut rest)?;
         let query_hash = u32::from_le_bytes(*query_hash);
-        let cursor = Self { ascending: *ascending == 1, query_hash, since_ns, positions, provisional };
+        let cursor = Self { history, ascending: *ascending == 1, query_hash, since_ns, positions, provisional };
         (*ascending <= 1 && rest.is_empty()).then_some(cursor)
+    }
+
+    /// Moves a cursor from before a restore back to the last records that survived, so that it skips none of
+    /// the new records that reuse the later indexes. `current` is the history of `topology`.
+    ///
+    /// Returns the records that an oldest-first query had passed and that the restores discarded.
+    ///
+    /// # Errors
+    /// Returns `malformed-request` if the cursor's history is not an ancestor of the current one.
+    pub(super) fn move_to(&mut self, current: History, topology: &Topology) -> Result<Vec<LostRecords>, Problem> {
+        let refusal = |cause: &str| {
+            let detail = format!("the cursor {cause}, so it would skip records here; start again without a cursor");
+            Problem::new(Code::MalformedRequest, detail)
+        };
+        if self.history.cluster != current.cluster {
+            return Err(refusal("belongs to another cluster"));
+        }
+        // The first era has no restore, so the era at this index was ended by the restore at the same index.
+        let Some(era_index) = topology.eras().position(|era| era == self.history.era) else {
+            return Err(refusal("belongs to another restore of this cluster's backup"));
+        };
+
+        let passed = self.positions.clone();
+        for restore in &topology.restores[era_index..] {
+            for (group, position) in &mut self.positions {
+                *position = restore.recovered_leaves(GroupId(*group)).min(*position);
+            }
+            self.provisional.clear();
+            // A restore can set log time back.
+            self.since_ns = self.since_ns.min(restore.at_ns.saturating_sub(CLOCK_SKEW_MARGIN.as_nanos() as u64));
+        }
+        self.history = current;
+
+        let mut discarded = Vec::new();
+        for (partition, end) in passed {
+            let first = self.positions[&partition];
+            if self.ascending && first < end {
+                discarded.push(LostRecords { partition, first, last: end - 1 });
+            }
+        }
+        Ok(discarded)
     }
 
     /// Returns one cursor per entry, each pointing just past that entry. `entries` yields pairs of
@@ -143,15 +209,66 @@ fn read_varint(rest: &mut &[u8]) -> Option<u64> {
 mod tests {
     use proptest::prelude::*;
 
+    use nethical_protocol::topology::restore::Restore;
+
     use super::*;
 
+    const FIRST_ID: [u8; 32] = [1; 32];
+
+    /// Returns the topology after restores that each recovered this many leaves of partition 2.
+    fn restored(recovered: &[u64], nonce: u32) -> Topology {
+        let restore = |leaves: &u64| Restore {
+            nonce,
+            former_cluster_id: FIRST_ID,
+            recovered_leaves: vec![(GroupId(2), *leaves)],
+            ..Restore::default()
+        };
+        Topology { restores: recovered.iter().map(restore).collect(), ..Topology::default() }
+    }
+
+    fn cursor_at(topology: &Topology, position: u64) -> Cursor {
+        let history = History::of(topology, &FIRST_ID);
+        Cursor { history, ascending: true, positions: BTreeMap::from([(2, position)]), ..Cursor::default() }
+    }
+
+    #[test]
+    fn a_cursor_of_another_cluster_or_of_another_restore_is_refused() {
+        let original = Topology::default();
+        let error = cursor_at(&original, 5).move_to(History::of(&original, &[2; 32]), &original).expect_err("refused");
+        assert!(error.detail.contains("another cluster"), "{error:?}");
+
+        let drill = restored(&[3], 1);
+        for topology in [original, restored(&[3], 2)] {
+            let error =
+                cursor_at(&drill, 5).move_to(History::of(&topology, &FIRST_ID), &topology).expect_err("refused");
+            assert!(error.detail.contains("another restore"), "{error:?}");
+        }
+    }
+
     proptest! {
+        /// The model is the id of each leaf, which changes if a restore discards the leaf.
+        #[test]
+        fn a_cursor_resumes_at_the_first_record_that_it_has_not_passed(
+            recovered in prop::collection::vec(0u64..20, 0..4), earlier_restores in 0usize..4, position in 0u64..20,
+        ) {
+            let before = restored(&recovered[..earlier_restores.min(recovered.len())], 7);
+            let after = restored(&recovered, 7);
+            let has_survived = |leaf: &u64| before.decision_id(GroupId(2), *leaf) == after.decision_id(GroupId(2), *leaf);
+            let first = (0..position).take_while(has_survived).count() as u64;
+
+            let mut cursor = cursor_at(&before, position);
+            let discarded = cursor.move_to(History::of(&after, &FIRST_ID), &after).expect("an ancestor");
+            prop_assert_eq!(cursor, cursor_at(&after, first));
+            let expected = (first < position).then(|| LostRecords { partition: 2, first, last: position - 1 });
+            prop_assert_eq!(discarded, Vec::from_iter(expected));
+        }
+
         #[test]
         fn a_cursor_round_trips_and_a_modified_cursor_is_rejected(
-            ascending: bool, query_hash: u32, since_ns: u64, positions in prop::collection::btree_map(any::<u32>(), any::<u64>(), 0..40),
+            cluster: u64, era: u32, ascending: bool, query_hash: u32, since_ns: u64, positions in prop::collection::btree_map(any::<u32>(), any::<u64>(), 0..40),
             provisional in prop::collection::btree_map(any::<u32>(), any::<u64>(), 0..4), at in any::<prop::sample::Index>(),
         ) {
-            let cursor = Cursor { ascending, query_hash, since_ns, positions, provisional };
+            let cursor = Cursor { history: History { cluster, era }, ascending, query_hash, since_ns, positions, provisional };
             let text = cursor.to_text();
             prop_assert_eq!(Cursor::parse(&text), Some(cursor));
             let mut changed = text.into_bytes();
