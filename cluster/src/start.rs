@@ -31,7 +31,7 @@ use crate::governance::agents::{self, names};
 use crate::governance::auth::{admin_keys, issuer_keys};
 use crate::governance::bans::gossip;
 use crate::governance::erasure::close;
-use crate::governance::quota::lease;
+use crate::governance::quota::{idle_leases, lease};
 use crate::governance::tenants::deletion;
 use crate::operations::membership::maintenance::{RoundState, maintain_group, pinned_segments_max};
 use crate::operations::membership::voters::ReconfiguringGroups;
@@ -63,7 +63,7 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
 type TaskFactory = fn(Arc<NodeHandles>) -> BoxFuture<'static, ()>;
 
 /// The supervised background tasks, with the names that are shown to operators.
-const BACKGROUND_TASKS: [(&str, TaskKind, TaskFactory); 28] = [
+const BACKGROUND_TASKS: [(&str, TaskKind, TaskFactory); 29] = [
     ("control-events", TaskKind::Uncancellable, |handles| propagate::run(handles.control.clone()).boxed()),
     ("control-compaction", TaskKind::Cancellable, |handles| compact::run(handles.control.clone()).boxed()),
     ("cluster-keys", TaskKind::Uncancellable, |handles| cluster_keys::run(handles.cluster_keys.clone()).boxed()),
@@ -80,6 +80,7 @@ const BACKGROUND_TASKS: [(&str, TaskKind, TaskFactory); 28] = [
     ("rebalance", TaskKind::Cancellable, |handles| rebalance::run(handles.membership.clone()).boxed()),
     ("membership-check", TaskKind::Uncancellable, |handles| removal::run(handles.membership.clone()).boxed()),
     ("lease-renewal", TaskKind::Cancellable, |handles| lease::run_renewals(handles.quota.clone()).boxed()),
+    ("lease-closing", TaskKind::Cancellable, |handles| idle_leases::run(handles.quota.clone()).boxed()),
     ("bans", TaskKind::Cancellable, |handles| gossip::run(handles.ban_sharing.clone()).boxed()),
     ("scrub", TaskKind::Uncancellable, |handles| scrub::run(handles.storage.clone()).boxed()),
     ("warm-tier", TaskKind::Uncancellable, |handles| warm_tier::run(handles.storage.clone()).boxed()),

@@ -158,6 +158,8 @@ pub const LIMITS_MATCHING_MAX: usize = 16;
 /// lease before any action needs it. Each tenant is limited to its fair share. If a prefetch is
 /// skipped, the leader requests the lease later, when an action needs it or during a lease scan.
 pub const LEASE_PREFETCHES_MAX: usize = 256;
+/// Maximum number of idle leases that one command closes. Further leases are closed by further commands.
+pub const LEASES_PER_CLOSE_MAX: usize = 512;
 /// Number of consecutive denials of an action after which the leader may deny further repeats of
 /// that action from a cache, without evaluating them.
 pub const DENIALS_BEFORE_CACHING: u32 = 8;

@@ -122,13 +122,14 @@ tables! {
         effect: "an action that needs a new counter is blocked with `counters-full`",
         remedy: "remove a limit that has many keys or shorten its window",
     }
-    /// The leases on shared limits, about 210 B each. Granted and received leases are counted separately.
+    /// The leases on the counters of shared limits that are in use, about 300 B each. Granted and received
+    /// leases are counted separately. Idle leases are closed early once the table is a quarter full.
     Leases = "leases" {
-        capacity: 65_536,
+        capacity: 131_072,
         unit: "leases",
         when_full: WhenFull::Reject,
         effect: "an action that needs a new lease is blocked with `counters-full`",
-        remedy: "add `agent` to the key of a limit that has many keys, so that it needs no leases",
+        remedy: "check in `nethical status` that all partitions can be reached, so that idle leases close",
     }
     /// The open reservations of all agents, up to 1.6 KB each.
     Reservations = "reservations" {

@@ -373,6 +373,7 @@ pub const SOMETIMES: &[&str] = &[
     "a lease on a refilling limit expired unspent",
     "a lease on a refilling limit was granted",
     "a lease request failed",
+    "a lease was closed early to make room",
     "a lease was granted",
     "a lease was refused without another recall",
     "a lease was renewed in advance",

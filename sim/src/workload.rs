@@ -250,8 +250,11 @@ impl Workload {
             }
             false => format!("{{\"page\":{page}}}"),
         };
+        let has_user = tenant == SPREAD_TENANT && self.spec.shared_limits.user_budget.is_some();
+        let user = if has_user { format!("customer-{}", rng.random_range(0..limits::USERS)) } else { String::new() };
         Action {
             request_id: self.fleet.homes().mark_request_id(new_request_id(issued_at_ms, rng), tenant, agent),
+            user,
             client_chosen: true,
             issued_at_ms,
             tenant: tenant.to_owned(),

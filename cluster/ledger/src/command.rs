@@ -39,6 +39,7 @@ impl HeaderV1 {
             | Self::LiftHold(_)
             | Self::DecideApproval(_)
             | Self::ChangeTargets(_)
+            | Self::CloseLeases(_)
             | Self::Tick
             | Self::Puncture(_)
             | Self::RotateKek(_)
@@ -128,6 +129,25 @@ pub enum HeaderV1 {
     Charge(Box<ChargeV1>),
     /// Approves or revokes targets.
     ChangeTargets(Box<ChangeTargetsV1>),
+    /// Performs one step of closing idle leases.
+    CloseLeases(CloseStepV1),
+}
+
+/// One step of closing leases, for at most `LEASES_PER_CLOSE_MAX` of them. Every step can safely be
+/// repeated. See [`crate::quota::close`].
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub enum CloseStepV1 {
+    /// The child ends these lifetimes, each given by its lease and its start time, unless they are in use.
+    Close(Vec<(LeaseKey, u64)>),
+    /// The parent adds the totals of closed lifetimes to its counters.
+    Merge {
+        /// Group id of the child partition.
+        child: u32,
+        /// The closed lifetimes.
+        closed: Vec<(LeaseKey, LifetimeTotalsV1)>,
+    },
+    /// The child removes the totals of these lifetimes, which the parent has merged.
+    Forget(Vec<(LeaseKey, u64)>),
 }
 
 /// A notice that a person has viewed an unmasked decision. The encrypted body names the person.
@@ -268,19 +288,21 @@ pub struct RepeatedDenialsV1 {
 }
 
 /// The parent partition's response to a lease request, as written to the child partition's log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct LeaseGrantV1 {
     /// Key of the requested lease.
     pub lease: LeaseKey,
     /// Start and end of the period for which the lease is valid (its current lifetime), in the
     /// parent partition's log time. For a limit that does not refill over time, such as a budget,
-    /// the values are 0 and [`u64::MAX`].
+    /// the end is [`u64::MAX`]. The start is 0 if the parent has no account for the child.
     pub lifetime_ns: (u64, u64),
     /// Total units granted to this partition during the lease's current lifetime.
     pub granted: u64,
     /// Whether the request was refused because the parent had too few units left and no other
     /// partition could return any.
     pub is_refused: bool,
+    /// Whether the request was refused because the parent has no room for the counter or the lease.
+    pub is_table_full: bool,
     /// Nanoseconds until the parent partition has enough units available, or 0 if that is unknown.
     /// If it is not 0, the child partition pauses its background renewals of the lease, even if the
     /// request was not refused.
@@ -297,6 +319,8 @@ pub struct LeaseGrantV1 {
     pub used: u64,
     /// This partition's share of `used`.
     pub reported: u64,
+    /// The part of `used` that was spent under leases that are closed.
+    pub closed: u64,
     /// The units that a denied call needed, or 0. See [`crate::quota::budget_state`].
     pub headroom: u64,
 }
@@ -733,7 +757,7 @@ pub struct BucketKey {
     /// The tenant that owns this counter. Each tenant may own only a limited number of counters.
     /// `KeyedId::NONE` if the counter covers the actions of several tenants.
     pub tenant: KeyedId,
-    /// The agent, if the limit's key includes the agent. Otherwise `KeyedId::NONE`.
+    /// The agent, if the limit's key includes the agent or the session. Otherwise `KeyedId::NONE`.
     pub agent: KeyedId,
 }
 
@@ -767,7 +791,7 @@ pub struct LeaseKey {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct CountersV1 {
     /// Start of the lease's current lifetime, in the parent partition's log time. It is 0 before
-    /// the first grant, and always 0 for limits that do not refill over time, such as budgets.
+    /// the first grant, and after the lease was closed.
     pub lifetime_start_ns: u64,
     /// Total units received from the parent.
     pub granted: u64,
@@ -779,9 +803,29 @@ pub struct CountersV1 {
     pub spent: u64,
     /// Log time at which the child last spent units.
     pub spent_at_ns: u64,
+    /// Total units by which refunds and credits have reduced the spending of earlier, closed leases.
+    pub credited: u64,
+    /// The previous lifetime, if it was closed and the parent may not have merged it yet.
+    pub closed: Option<LifetimeTotalsV1>,
+}
+
+/// What a child has spent in one lifetime of a lease on a non-refilling limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct LifetimeTotalsV1 {
+    /// See [`CountersV1::lifetime_start_ns`].
+    pub start_ns: u64,
+    /// See [`CountersV1::spent`].
+    pub spent: u64,
+    /// See [`CountersV1::credited`].
+    pub credited: u64,
 }
 
 impl CountersV1 {
+    /// Returns the totals of the current lifetime.
+    pub fn totals(&self) -> LifetimeTotalsV1 {
+        LifetimeTotalsV1 { start_ns: self.lifetime_start_ns, spent: self.spent, credited: self.credited }
+    }
+
     /// Returns the units that the child has received but neither spent nor returned.
     pub fn balance(&self) -> u64 {
         self.granted.saturating_sub(self.returned).saturating_sub(self.spent)
@@ -828,7 +872,10 @@ impl LeaseDemandV1 {
     /// Merges the lease request of another action into this request. `needed_units` becomes the
     /// smaller of the two values, because that amount is enough to unblock one of the actions.
     pub fn merge(&mut self, other: &LeaseDemandV1) {
-        self.needed_units = self.needed_units.min(other.needed_units);
+        // A request for no units only reports the counters, and must not cancel another's minimum.
+        if self.needed_units == 0 || (1..self.needed_units).contains(&other.needed_units) {
+            self.needed_units = other.needed_units;
+        }
         self.waiting_units = self.waiting_units.saturating_add(other.waiting_units);
         self.desired_units = self.desired_units.max(other.desired_units).max(self.waiting_units);
         self.pinned_units = self.pinned_units.saturating_add(other.pinned_units);

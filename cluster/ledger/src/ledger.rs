@@ -36,9 +36,10 @@ use crate::ownership::Ownership;
 use crate::quota::lease::LeaseShare;
 use crate::quota::level::QuotaLevel;
 use crate::quota::reservation::Reservations;
+use crate::quota::reservation::ReservedByCounter;
 use crate::quota::table::Limit;
-use crate::quota::total_usage::{LimitUsageV1, TotalUsageV1};
-use crate::quota::{BucketKey, LimitSubject, Quota};
+use crate::quota::total_usage::{CounterSnapshot, LimitUsageV1, TotalUsageV1};
+use crate::quota::{LimitSubject, Quota};
 use crate::retention::Retention;
 use crate::sessions::{IdleTimes, SessionKey, SessionTable};
 use crate::share::FairMap;
@@ -255,6 +256,7 @@ impl Ledger {
             HeaderV1::GrantLease(demand) => self.grant_lease(demand),
             HeaderV1::AcceptLease(grant) => self.accept_lease(grant),
             HeaderV1::ReturnLease(lease) => self.return_lease(lease),
+            HeaderV1::CloseLeases(step) => self.close_leases(step),
             HeaderV1::SettleReservation(settle) => self.settle_reservation(settle),
             HeaderV1::Charge(charge) => self.charge(charge),
             HeaderV1::RecordRepeats(repeats) => self.record_repeats(repeats),
@@ -386,15 +388,15 @@ impl Ledger {
         self.with_reserved(self.quota.usage(subject, now_ns.max(self.now_ns)))
     }
 
-    /// Returns the selected counters of this partition, like [`Quota::counters`]. Usage is computed
-    /// at `now_ns` or the current log time, whichever is later.
-    pub fn counters(&self, is_selected: impl Fn(&BucketKey) -> bool, now_ns: u64) -> Vec<LimitUsageV1> {
-        self.with_reserved(self.quota.counters(is_selected, now_ns.max(self.now_ns)))
+    /// Returns a copy of the state from which the counters of the selected limits can be listed. The copy
+    /// shares its tables with the ledger, so that a million counters can be scanned without holding its
+    /// lock. Usage is computed at `now_ns` or the current log time, whichever is later.
+    pub fn counters(&self, is_selected: impl Fn(&Limit) -> bool, now_ns: u64) -> CounterSnapshot {
+        CounterSnapshot::new(&self.quota, is_selected, self.reserved(), now_ns.max(self.now_ns))
     }
 
-    /// Returns the units that open reservations have set aside, indexed by limit number and counter
-    /// key.
-    pub fn reserved(&self) -> BTreeMap<(LimitNumber, KeyedId), u64> {
+    /// Returns the units that open reservations have set aside in each counter.
+    pub fn reserved(&self) -> ReservedByCounter {
         self.reservations.reserved_by_counter()
     }
 
@@ -402,7 +404,7 @@ impl Ledger {
     fn with_reserved(&self, mut counters: Vec<LimitUsageV1>) -> Vec<LimitUsageV1> {
         let reserved_units = self.reserved();
         for usage in &mut counters {
-            usage.reserved = reserved_units.get(&(usage.limit, usage.key)).copied().unwrap_or(0);
+            usage.reserved = reserved_units.get(&(usage.limit, usage.key, usage.agent)).copied().unwrap_or(0);
         }
         counters
     }

@@ -6,7 +6,7 @@ use nethical_protocol::decision::{AgentStatus, ApprovalState, LimitMode, Verdict
 use nethical_protocol::detector::DetectorFailure;
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, LimitNumber, Slot};
 
-use crate::command::{CostBasisV1, CountersV1, DetectionV1, LeaseDemandV1, LeaseKey};
+use crate::command::{CostBasisV1, CountersV1, DetectionV1, LeaseDemandV1, LeaseKey, LifetimeTotalsV1};
 use crate::quota::BucketKey;
 use crate::subject::ErasedV1;
 
@@ -79,9 +79,6 @@ pub enum OutcomeV1 {
         lifetime_ns: (u64, u64),
         /// Total units granted to the child during the lease's current lifetime.
         granted: u64,
-        /// Units that the child newly reported as returned in its request. For a refilling limit,
-        /// this also includes the units that it newly reported as spent.
-        freed: u64,
         /// Nanoseconds until enough units are available, or 0 if they are available now or the time
         /// is unknown.
         wait_ns: u64,
@@ -89,7 +86,14 @@ pub enum OutcomeV1 {
         other_children: Vec<u32>,
         /// Total usage of the limit that all partitions have reported so far.
         used: u64,
+        /// The part of `used` that was spent under leases that are closed.
+        closed: u64,
     },
+    /// This partition, as the parent, has no room for a counter or its lease. No audit leaf is added.
+    LeaseTableFull,
+    /// A step of closing leases was applied. Contains the lifetimes that are ready for the next step. No
+    /// audit leaf is added.
+    LeasesClosed(Vec<(LeaseKey, LifetimeTotalsV1)>),
     /// This partition, as a child, received or returned leased units. No audit leaf is added.
     LeaseChanged(CountersV1),
     /// A reservation was settled. Adds an audit leaf.

@@ -29,7 +29,8 @@
 //!
 //! A limit that covers several agents has one exact counter if all of the tenant's agents are in
 //! one partition (placement `single`). Otherwise the limit is shared: each partition spends from a
-//! lease. See [`lease`], and [`overdraft`] for shared limits in shadow and soft mode.
+//! lease. See [`lease`], [`close`] for idle leases, and [`overdraft`] for shared limits in shadow and
+//! soft mode.
 
 use nethical_protocol::sha256::Sha256;
 
@@ -49,10 +50,11 @@ pub mod budget_state;
 mod calendar;
 pub mod charge;
 pub(crate) mod check;
+pub mod close;
 pub mod lease;
 pub mod level;
 mod overdraft;
-mod recent_use;
+pub(crate) mod recent_use;
 mod refill;
 #[cfg(test)]
 mod refill_tests;
@@ -177,7 +179,7 @@ impl LimitSubject<'_> {
         let key = self.key_for(&limit.definition);
         let number = limit.definition.number;
         let slot = if limit.is_leased { slot_of_lease(number, key) } else { self.actor.slot };
-        let agent = if limit.definition.key.contains(&KeyPart::Agent) { self.actor.agent } else { KeyedId::NONE };
+        let agent = if KeyPart::selects_one_agent(&limit.definition.key) { self.actor.agent } else { KeyedId::NONE };
         BucketKey { slot, limit: number, created_rev: limit.created_rev, key, tenant, agent }
     }
 
@@ -298,8 +300,12 @@ impl Quota {
 
         let (capacity_check, used, reset_ns) = if let Some(lease) = &lease {
             let share = self.leases.share(lease);
+            let is_full = || match mode {
+                LimitMode::Enforce => self.leases.is_full_for_share(lease),
+                LimitMode::Shadow | LimitMode::Soft => self.leases.is_full_for_overdraft(lease),
+            };
             let capacity_check = match mode {
-                _ if cost > 0 && self.leases.is_full_for_share(lease) => CapacityCheck::NoCounter,
+                _ if cost > 0 && is_full() => CapacityCheck::NoCounter,
                 LimitMode::Enforce => usable_meter.check_share(&share, claim, now_ns),
                 LimitMode::Shadow | LimitMode::Soft => usable_meter.check_with_overdraft(&share, claim, now_ns),
             };
@@ -459,9 +465,11 @@ impl Quota {
         if !meter.is_refilling()
             && let Some(lease) = limit.lease_at(reserved.key, reserved_at_ns)
         {
-            self.leases.refund_unused(&lease, unused);
+            self.leases.refund_unused(&lease, meter, unused);
         }
-        let bucket = self.buckets.get(&reserved.key).filter(|_| is_refundable && unused > 0);
+        // If this partition is also the parent of a shared budget, the counter is that of the closed leases.
+        let has_own_counter = !limit.is_leased || meter.is_refilling();
+        let bucket = self.buckets.get(&reserved.key).filter(|_| has_own_counter && is_refundable && unused > 0);
         if let Some(bucket) = bucket.and_then(|bucket| meter.refunded(bucket, unused, reserved_at_ns, now_ns)) {
             self.buckets.insert(reserved.key, bucket);
         }
@@ -490,8 +498,9 @@ impl Quota {
         self.sweep_denials(now_ns, count);
         let limits = &self.limits;
         self.swept_to = self.buckets.sweep(self.swept_to, count, |key, bucket, _| {
-            let limit = limits.get_version(key.limit, key.created_rev);
-            limit.is_none_or(|limit| limit.meter(now_ns).used(Some(bucket), now_ns) == 0)
+            let Some(limit) = limits.get_version(key.limit, key.created_rev) else { return true };
+            let at_ns = if limit.is_leased { now_ns.saturating_sub(close::WINDOW_GRACE_NS) } else { now_ns };
+            limit.meter(at_ns).used(Some(bucket), at_ns) == 0
         });
     }
 }

@@ -102,6 +102,7 @@ struct SnapshotV2 {
     shares: Vec<(LeaseKey, LeaseShare)>,
     accounts: Vec<((LeaseKey, u32), LeaseAccount)>,
     discarded_lifetime_ns: u64,
+    merged_lifetime_ns: u64,
     /// Each reservation, with the audit leaf index of the decision that created it.
     reservations: Vec<(u64, Reservation)>,
     /// Each approval, with the audit leaf index of the decision that created it.
@@ -219,6 +220,7 @@ impl Ledger {
             shares: clone_entries(self.quota.leases.shares.iter()),
             accounts: clone_entries(self.quota.leases.accounts.iter()),
             discarded_lifetime_ns: self.quota.leases.discarded_lifetime_ns,
+            merged_lifetime_ns: self.quota.leases.merged_lifetime_ns,
             reservations: self
                 .reservations
                 .iter()
@@ -281,6 +283,7 @@ impl Ledger {
         ledger.quota.leases.shares = record.shares.into_iter().collect();
         ledger.quota.leases.accounts = record.accounts.into_iter().collect();
         ledger.quota.leases.discarded_lifetime_ns = record.discarded_lifetime_ns;
+        ledger.quota.leases.merged_lifetime_ns = record.merged_lifetime_ns;
 
         for (leaf_index, stored) in record.reservations {
             check_reservation(&stored)?;

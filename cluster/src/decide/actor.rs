@@ -23,7 +23,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::task::JoinHandle;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent};
-use nethical_ledger::command::ActorKeys;
+use nethical_ledger::command::{ActorKeys, HeaderV1};
 use nethical_ledger::outcome::OutcomeV1;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, Slot};
@@ -34,6 +34,7 @@ use nethical_raft::group::ProposeError;
 use crate::decide::actor::command::BuiltCommand;
 use crate::decide::actor::evaluate::{Evaluation, EvaluationJob};
 use crate::decide::actor::leader_state::LeaderState;
+use crate::decide::actor::lease_requests::LeaseAttempt;
 use crate::decide::actor::permits::session_name;
 use crate::decide::actor::repeated_denials::DenialCache;
 use crate::decide::actor::request::{ActionRequest, ActorReply, Envelope};
@@ -301,6 +302,17 @@ impl AgentState {
     /// Proposes the command of an evaluated request, and responds once its result is known. If the
     /// command updates its session, the session is paused until then.
     fn propose(&mut self, myself: ActorRef<Message>, mut request: ActionRequest, evaluation: Evaluation) {
+        if request.lease_attempt == LeaseAttempt::None
+            && let HeaderV1::Decide(decide) = &evaluation.built.command.header
+        {
+            let now_ns = self.leader_state.context().env.clock.wall_ns();
+            let demands = self.leader_state.machine().lock().ledger.first_lease_requests(decide, now_ns);
+            if !demands.is_empty() {
+                sometimes!(true, "a first lease was requested before its action was proposed");
+                return request.return_to_caller(demands, LeaseAttempt::BeforeProposal);
+            }
+        }
+
         request.span.propose(&request.action.request_id);
         let paused_session =
             if evaluation.updates_session() { Some(session_name(&request.action).to_owned()) } else { None };
@@ -383,7 +395,7 @@ fn handle_proposal_result(
     if let Ok((entry, index)) = &result
         && let OutcomeV1::LeaseShort(demands) = &entry.results[*index].outcome
     {
-        return request.return_to_caller(demands.clone());
+        return request.return_to_caller(demands.clone(), LeaseAttempt::AfterShortfall);
     }
     match result {
         Ok((entry, index)) if !matches!(entry.results[index].outcome, OutcomeV1::Stale(_)) => {

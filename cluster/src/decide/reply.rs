@@ -395,12 +395,11 @@ fn describe_reason(view: &ControlView, decision: &DecisionLeaf, kind: u8, number
         }
         reason::COUNTERS_FULL => {
             let is_leased = view.limit(limit).is_some_and(|spec| view.is_shared(spec));
-            let table = if is_leased { Table::Leases } else { Table::Counters };
+            let tables = if is_leased { "`counters` or `leases` (see `nethical status`)" } else { "`counters`" };
             let detail = format!(
-                "limit `{}` cannot track this action, because the tenant's share of the table `{}` is full; {}",
+                "limit `{}` cannot track this action, because the tenant's share of the table {tables} is full; {}",
                 view.limit_name(limit),
-                table.as_str(),
-                table.remedy()
+                Table::Counters.remedy()
             );
             ("counters-full", detail)
         }

@@ -30,13 +30,14 @@ use crate::runtime::topology::TopologyWatch;
 use charge::{ChargeRequestV1, ChargeResponseV1};
 use messages::{
     CountersRequestV1, CountersResponseV1, LeaseRequestV1, LeaseResponseV1, LeaseTotalsRequestV1,
-    LeaseTotalsResponseV1, RecallRequestV1, RecallResponseV1, SettleRequestV1, SettleResponseV1, SharesRequestV1,
-    SharesResponseV1, UsageRequestV1, UsageResponseV1,
+    LeaseTotalsResponseV1, MergeLeasesRequestV1, MergeLeasesResponseV1, RecallRequestV1, RecallResponseV1,
+    SettleRequestV1, SettleResponseV1, SharesRequestV1, SharesResponseV1, UsageRequestV1, UsageResponseV1,
 };
 
 mod adjust;
 pub mod charge;
 pub(crate) mod counters;
+pub(crate) mod idle_leases;
 pub(crate) mod lease;
 pub mod messages;
 pub(crate) mod reported;
@@ -161,6 +162,7 @@ rpcs! {
     Quota;
     60: LeaseRequestV1 => LeaseResponseV1;
     61: RecallRequestV1 => RecallResponseV1;
+    62: MergeLeasesRequestV1 => MergeLeasesResponseV1;
     239: ChargeRequestV1 => ChargeResponseV1, data_scope |request|
         Agent { tenant: &request.call.tenant, agent: &request.call.agent };
     64: SettleRequestV1 => SettleResponseV1, data_scope |request| Partition(request.decision.log.group);

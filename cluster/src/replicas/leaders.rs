@@ -279,6 +279,17 @@ pub async fn call_owner<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     call_leader_with(replicas, || group_of_agent(replicas, tenant, agent), request, max_wait, CallKind::Write).await
 }
 
+/// Like [`call_leader`], but calls `resolve_group` again before each attempt, so that the request follows
+/// a hash slot that moves to another partition.
+pub async fn call_slot_owner<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
+    replicas: &Arc<LocalReplicas>,
+    resolve_group: impl Fn() -> Result<GroupId, Problem>,
+    request: &Q,
+    max_wait: Duration,
+) -> Result<T, Problem> {
+    call_leader_with(replicas, resolve_group, request, max_wait, CallKind::Write).await
+}
+
 /// The implementation of [`call_leader`], [`call_owner`] and their variants for reads.
 async fn call_leader_with<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     replicas: &Arc<LocalReplicas>,

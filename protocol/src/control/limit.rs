@@ -127,7 +127,7 @@ string_enum! {
         Cohort = "cohort",
         /// One counter per agent.
         Agent = "agent",
-        /// One counter per session.
+        /// One counter per session. A session belongs to one agent, even if another agent uses the same name.
         Session = "session",
         /// One counter per action name.
         Tool = "tool",
@@ -135,6 +135,13 @@ string_enum! {
         Region = "region",
         /// One counter per end user (`context.user`). All actions without a user share one counter.
         User = "user",
+    }
+}
+
+impl KeyPart {
+    /// Returns `true` if each counter of a limit with this key counts the actions of only one agent.
+    pub fn selects_one_agent(key: &[Self]) -> bool {
+        key.contains(&Self::Agent) || key.contains(&Self::Session)
     }
 }
 
@@ -406,6 +413,11 @@ impl LimitUpdate {
     /// Returns `true` if agents in several partitions share a counter of this limit. Each partition
     /// then spends from a lease, which is its share of the limit.
     pub fn is_leased(&self, placement: Placement) -> bool {
-        placement == Placement::Spread && self.agent.is_none() && !self.key.contains(&KeyPart::Agent)
+        placement == Placement::Spread && self.agent.is_none() && !KeyPart::selects_one_agent(&self.key)
+    }
+
+    /// Returns `true` if the limit has more than one counter for a tenant.
+    pub fn has_many_counters(&self) -> bool {
+        self.key.iter().any(|part| *part != KeyPart::Tenant)
     }
 }

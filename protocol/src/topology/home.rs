@@ -94,9 +94,7 @@ pub struct Home {
     /// The slot table, which maps each of the [`SLOTS`] hash slots to a partition. Empty until the
     /// home's first partition is ready for use.
     pub slots: Vec<GroupId>,
-    /// The partitions that the home started with. They act as *parent partitions* for shared
-    /// limits. A parent divides a limit into leases and grants them to the partitions that spend
-    /// from the limit. Parents keep this role when hash slots move to other partitions.
+    /// The partitions that the home started with. Slots move only to partitions that were added later.
     pub first_partitions: Vec<GroupId>,
     /// True if the home should grow to one partition per node in its region. A home that was
     /// created at bootstrap keeps its initial partitions until a new node joins.
@@ -119,13 +117,6 @@ impl Home {
     /// Returns the partition that owns `slot`, or `None` if the home has no open partition yet.
     pub fn partition_of(&self, slot: Slot) -> Option<GroupId> {
         self.slots.get(usize::from(slot.0)).copied()
-    }
-
-    /// Returns the parent partition that grants leases for the shared limits in the hash slot
-    /// `slot`. The parent stays the same when the slot moves to another partition.
-    pub fn lease_parent(&self, slot: Slot) -> Option<GroupId> {
-        let index = usize::from(slot.0).checked_rem(self.first_partitions.len())?;
-        Some(self.first_partitions[index])
     }
 
     /// Returns the slots that a partition owns, in ascending order.

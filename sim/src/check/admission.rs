@@ -4,6 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use nethical_protocol::ids::KeyedId;
+
 use super::CheckInput;
 use crate::plan::tenants::{SINGLE_TENANT, SPREAD_TENANT};
 
@@ -14,6 +16,7 @@ pub fn check(input: &CheckInput<'_>) -> Vec<String> {
     let mut agent_times: BTreeMap<String, Vec<u64>> = BTreeMap::new();
     let mut credits_spent: u64 = 0;
     let mut window_counts: BTreeMap<u64, u64> = BTreeMap::new();
+    let mut user_counts: BTreeMap<(KeyedId, u64), u64> = BTreeMap::new();
     let mut tenant_times: Vec<u64> = Vec::new();
     let mut micros_spent: u64 = 0;
     let mut single_agent_times: BTreeMap<String, Vec<u64>> = BTreeMap::new();
@@ -25,6 +28,10 @@ pub fn check(input: &CheckInput<'_>) -> Vec<String> {
         if operation.tenant == SPREAD_TENANT {
             if let Some((_, window_s)) = shared_budget {
                 *window_counts.entry(recorded.leaf.now_ns / (window_s * SECOND_NS as u64)).or_default() += 1;
+            }
+            if let Some((_, window_s)) = shared_limits.user_budget {
+                let window = recorded.leaf.now_ns / (window_s * SECOND_NS as u64);
+                *user_counts.entry((recorded.decision.user, window)).or_default() += 1;
             }
             tenant_times.push(recorded.leaf.now_ns);
             agent_times.entry(operation.agent.clone()).or_default().push(recorded.leaf.now_ns);
@@ -64,6 +71,11 @@ pub fn check(input: &CheckInput<'_>) -> Vec<String> {
             violations.push(format!(
                 "{count} requests were allowed in the window that starts at {at_s} s; the shared cap is {cap}"
             ));
+        }
+    }
+    if let Some((cap, _)) = shared_limits.user_budget {
+        for ((user, window), count) in user_counts.into_iter().filter(|(_, count)| *count > cap) {
+            violations.push(format!("user {user} was allowed {count} requests in window {window}; the cap is {cap}"));
         }
     }
     violations

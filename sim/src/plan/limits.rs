@@ -28,6 +28,10 @@ pub struct SharedLimitsSpec {
     /// given as the number of requests per calendar window and the window length in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub soft_budget: Option<(u64, u64)>,
+    /// A budget for each user, as the number of requests per calendar window and the window length in
+    /// seconds. If it is set, every action names one of many users.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user_budget: Option<(u64, u64)>,
     /// Fraction of requests that reserve tokens, in thousandths.
     #[serde(default)]
     pub reserve_permille: u32,

@@ -167,6 +167,7 @@ pub fn generate_with_shape(seed: u64, seconds: u64, shape: &Shape) -> Plan {
     approvals::add_approvals_and_holds(&mut workload, &mut knobs, seed, length_ms);
     members::add_membership_changes(&mut fleet, &mut workload, seed, length_ms);
     api_keys::add_api_keys(&mut workload, &mut knobs, seed, length_ms);
+    limits::add_full_tables(&mut workload, &mut knobs, seed);
     let mut plan = Plan {
         format: FORMAT.to_owned(),
         seed,

@@ -21,6 +21,7 @@ const COUNTED_BEFORE_GRANT: &str = "an action was counted ahead of a grant";
 const UNENFORCED_EXHAUSTED: &str = "a shared limit in soft or shadow mode was exhausted";
 const EXPIRED_UNSPENT: &str = "a lease on a refilling limit expired unspent";
 const RENEWED: &str = "a lease was renewed in advance";
+const CLOSED: &str = "an idle lease was closed";
 /// Name of the event that occurs when an action must wait for a lease from the parent partition.
 /// Every replica that applies the action counts the event.
 pub const TOO_SMALL: &str = "a lease was too small for an action";
@@ -95,6 +96,29 @@ pub const SCENARIOS: &[Scenario] = &[
                     node: 2,
                     by_ms: if round % 2 == 0 { 9_000 } else { -9_000 },
                 })
+                .build()
+        },
+    },
+    Scenario {
+        name: "user-budgets-over-a-bad-network",
+        description: "Each of many users has a budget, whose idle leases are closed while messages are lost and nodes \
+             lose power.",
+        expected: Expected::Pass,
+        expected_events: &[
+            CLOSED,
+            EXHAUSTED,
+            "a first lease was requested before its action was proposed",
+            "a lease was closed early to make room",
+            "a lease was closed although its grant had not arrived",
+        ],
+        bounds: RELAXED_BOUNDS,
+        build: |seed| {
+            let all: Vec<u64> = (1..=5).collect();
+            with_user_budget(PlanBuilder::five_nodes(seed))
+                .knob("table.leases", 256)
+                .fault(8_000, 12_000, Fault::Loss { from: all.clone(), to: all, permille: 80 })
+                .fault(8_000, 12_000, Fault::Duplicate { permille: 300 })
+                .repeat_fault(4, 9_000, 3_900, 300, |round| Fault::Power { nodes: vec![round % 5 + 1] })
                 .build()
         },
     },
@@ -224,6 +248,16 @@ fn with_shared_budget(builder: PlanBuilder, cap: u64, window_s: u64) -> PlanBuil
         workload.pause_ms = (20, 120);
         workload.agent_rate = (20, 40);
         workload.shared_budget = Some((cap, window_s));
+    })
+}
+
+/// Adds a budget for each user that the load exhausts, and closes leases as early as possible.
+pub fn with_user_budget(builder: PlanBuilder) -> PlanBuilder {
+    builder.knob("lease.idle-ms", 3_000).workload(|workload| {
+        workload.clients = 12;
+        workload.pause_ms = (20, 120);
+        workload.agent_rate = (20, 40);
+        workload.shared_limits.user_budget = Some((6, 86_400));
     })
 }
 

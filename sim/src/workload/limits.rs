@@ -12,6 +12,8 @@ use crate::plan::{ExtraLimitsSpec, WorkloadSpec};
 
 /// Id of the budget that all partitions share.
 pub const SHARED_BUDGET: &str = "fleet";
+/// Number of users if each has a budget. With this many, a user's lease is often idle for seconds.
+pub const USERS: u32 = 200;
 
 /// Returns the shared limits that the workload specifies.
 pub fn shared_limits(workload: &WorkloadSpec) -> Vec<LimitSpec> {
@@ -29,6 +31,9 @@ pub fn shared_limits(workload: &WorkloadSpec) -> Vec<LimitSpec> {
         let kind = LimitKind::Budget { cap, window_s };
         LimitSpec { mode: LimitMode::Soft, ..shared_limit("tally", "requests", kind) }
     };
+    let user_budget = |(cap, window_s)| {
+        limit_spec("per-user", SPREAD_TENANT, "requests", LimitKind::Budget { cap, window_s }, KeyPart::User)
+    };
     let spec = &workload.shared_limits;
     let limits = [
         workload.shared_budget.map(budget),
@@ -38,6 +43,7 @@ pub fn shared_limits(workload: &WorkloadSpec) -> Vec<LimitSpec> {
         spec.lifetime_tokens.map(lifetime),
         spec.shadow_rate.map(shadow_rate),
         spec.soft_budget.map(soft_budget),
+        spec.user_budget.map(user_budget),
     ];
     limits.into_iter().flatten().collect()
 }

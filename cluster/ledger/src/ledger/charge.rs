@@ -65,8 +65,26 @@ impl Ledger {
         Some(limit.definition.number)
     }
 
-    /// Builds a lease request for each shared budget that matches a charge and whose lease is
-    /// overdrawn. Until the parent has granted these units, it can lease them to other partitions.
+    /// Builds a usage request for each shared budget that a charge credits by more than this partition
+    /// has spent under its open lease. The responses show how much was spent under closed leases.
+    pub fn credit_requests(&self, charge: &ChargeV1, now_ns: u64) -> Vec<LeaseDemandV1> {
+        let mut requests = Vec::new();
+        for (limit, key, amount) in self.quota.budgets_of(charge) {
+            let Some(lease) = limit.lease_at(key, now_ns.max(self.now_ns)) else { continue };
+            if amount >= 0 || limit.meter_without_window().is_refilling() {
+                continue;
+            }
+            let reserved = self.reserved().get(&(key.limit, key.key, key.agent)).copied().unwrap_or(0);
+            if amount.unsigned_abs() > self.lease_share(&lease).counters.spent.saturating_sub(reserved) {
+                requests.push(self.report_request(lease, false));
+            }
+        }
+        requests
+    }
+
+    /// Builds a lease request for each shared budget that matches a charge and whose lease is overdrawn,
+    /// or has a credit to report. Until the parent has granted the overdrawn units, it can lease them to
+    /// other partitions.
     /// The requests accept a grant of any size, so a debt beyond the cap takes all that is left.
     pub fn debt_requests(&self, charge: &ChargeV1, now_ns: u64) -> Vec<LeaseDemandV1> {
         let now_ns = now_ns.max(self.now_ns);
@@ -74,13 +92,13 @@ impl Ledger {
         let requests = leases.map(|lease| {
             let debt = self.lease_share(&lease).debt(now_ns);
             LeaseDemandV1 {
-                needed_units: 1,
+                needed_units: debt.min(1),
                 waiting_units: debt,
                 desired_units: debt,
                 ..self.report_request(lease, false)
             }
         });
-        requests.filter(|request| request.waiting_units > 0).collect()
+        requests.filter(|request| request.waiting_units > 0 || request.counters.credited > 0).collect()
     }
 }
 

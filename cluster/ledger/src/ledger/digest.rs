@@ -69,6 +69,7 @@ fn hash_scalars(ledger: &Ledger) -> [u8; 32] {
     out.put(&(ledger.group, ledger.now_ns, ledger.next_leaf, ledger.control_rev, ledger.patterns_rev, ledger.policy));
     out.put(&ledger.subjects.keks).put(&(
         ledger.quota.leases.discarded_lifetime_ns,
+        ledger.quota.leases.merged_lifetime_ns,
         ledger.agents_swept_to,
         ledger.quota.swept_to,
     ));

@@ -35,8 +35,10 @@
 //! - A slot does not move while it has a live reservation, or an approval that is pending or
 //!   granted. Their ids are positions in the source's audit log, which would mean nothing to the
 //!   receiver. An overdue reservation does not prevent the move, and its charge becomes final.
-//! - Some state always stays with the source: leases, the counters from which the source grants
-//!   leases, the encryption keys of audit bodies, and finished reservations and approvals.
+//! - The counters of shared limits have slots of their own. They move together with the accounts of
+//!   the leases that were granted from them, so the receiver becomes their parent.
+//! - Some state always stays with the source: the leases that it has received, the encryption keys of
+//!   audit bodies, and finished reservations and approvals.
 
 use std::collections::BTreeSet;
 
@@ -47,6 +49,7 @@ use super::Ledger;
 use super::encryption::subject_id;
 use super::expire::Timer;
 use crate::agent::AgentKey;
+use crate::command::LeaseKey;
 use crate::ownership::{IncomingHandoff, OutgoingHandoff, Ownership};
 use crate::quota::BucketKey;
 
@@ -222,18 +225,18 @@ impl Ledger {
             let created_rev = ControlRevision(0);
             let first_key = BucketKey { slot, limit, created_rev, key: none, tenant: none, agent: none };
             for (key, bucket) in self.quota.buckets.take_from(first_key, |key| key.slot == slot) {
-                // The counter of a shared limit does not move, because this partition continues to
-                // grant the leases for it.
-                let is_shared =
-                    self.quota.limits.get_version(key.limit, key.created_rev).is_some_and(|limit| limit.is_leased);
-                if !is_shared && let Some(denial) = self.quota.denials.remove(&key) {
-                    part.quota.denials.insert(key, denial);
-                }
-                let quota = if is_shared { &mut self.quota } else { &mut part.quota };
-                quota.buckets.insert(key, bucket);
+                part.quota.buckets.insert(key, bucket);
+            }
+            for (key, denial) in self.quota.denials.take_from(first_key, |key| key.slot == slot) {
+                part.quota.denials.insert(key, denial);
+            }
+            let first_key = (LeaseKey::for_counter(first_key, 0), 0);
+            for (key, account) in self.quota.leases.accounts.take_from(first_key, |(lease, _)| lease.slot == slot) {
+                part.quota.leases.accounts.insert(key, account);
             }
         }
 
+        part.quota.leases.merged_lifetime_ns = self.quota.leases.merged_lifetime_ns;
         part.dedup = self.dedup.split_off(is_moved, own_group);
         part.hold_dedup = self.hold_dedup.split_off(is_moved, own_group);
         part.sessions = self.sessions.split_off(|agent| is_moved(agent.slot));
@@ -270,6 +273,12 @@ impl Ledger {
         for (key, denial) in part.quota.denials.iter() {
             self.quota.denials.insert(*key, *denial);
         }
+        let leases = &mut self.quota.leases;
+        for (key, account) in part.quota.leases.accounts.iter() {
+            sometimes!(true, "a granted lease was handed off with its counter");
+            leases.accounts.insert(*key, *account);
+        }
+        leases.merged_lifetime_ns = leases.merged_lifetime_ns.max(part.quota.leases.merged_lifetime_ns);
         self.releases.extend(part.releases);
         self.dedup.absorb(part.dedup);
         self.hold_dedup.absorb(part.hold_dedup);

@@ -7,17 +7,65 @@
 //! partition's own log time. Otherwise the command has no effect, and the sender retries. Lease
 //! commands produce no audit leaves, because the leaves of decisions already record the spending.
 
-use nethical_protocol::limits::LIMITS_MATCHING_MAX;
+use std::cell::LazyCell;
+
+use nethical_protocol::ids::KeyedId;
+use nethical_protocol::limits::{LEASES_PER_CLOSE_MAX, LIMITS_MATCHING_MAX};
 use nethical_protocol::sometimes;
 
 use super::Ledger;
-use crate::command::{LeaseDemandV1, LeaseGrantV1, LeaseKey};
+use super::expire::SWEPT_PER_DECISION;
+use super::verdict::limit_subject_of;
+use crate::command::{CloseStepV1, DecideV1, LeaseDemandV1, LeaseGrantV1, LeaseKey};
 use crate::outcome::{LeasePrefetchV1, OutcomeV1};
+use crate::quota::bucket::Meter;
 use crate::quota::check::QuotaCheck;
-use crate::quota::lease::{GrantResult, PIN_NS, RENEWAL_PAUSE_NS, SHORT_PIN_NS};
+use crate::quota::close::GrantedLifetimeV1;
+use crate::quota::lease::{GrantResult, LeaseShare, PIN_NS, RENEWAL_PAUSE_NS, SHORT_PIN_NS};
+use crate::quota::recent_use::first_grant_size;
 use crate::quota::table::Limit;
 
+/// Time after which a child reports its totals again to a parent that had no room for them.
+const FULL_PARENT_RETRY_NS: u64 = 60_000_000_000;
+
 impl Ledger {
+    /// Returns the lease requests that an action would cause because it is the first to use one of a
+    /// limit's many counters. The leader sends them before it proposes the action, which saves one
+    /// commit. This changes no state, so nothing is pinned. `now_ns` is the leader's current time.
+    pub fn first_lease_requests(&self, decide: &DecideV1, now_ns: u64) -> Vec<LeaseDemandV1> {
+        let now_ns = now_ns.max(self.now_ns);
+        let is_first_use = |limit: &Limit| {
+            if !limit.is_leased || !limit.definition.has_many_counters() || !limit.definition.mode.is_enforce() {
+                return false;
+            }
+            let lease = limit.lease_at(limit_subject_of(decide).counter_key(limit), now_ns);
+            lease.is_some_and(|lease| !self.quota.leases.shares.contains_key(&lease))
+        };
+        if !self.quota.limits.of_tenant(decide.actor.tenant).iter().any(is_first_use) {
+            return Vec::new();
+        }
+
+        // Leases are requested only for new actions that would otherwise be allowed.
+        let quota_check = self.check_limits(decide, now_ns);
+        let is_new = self.owns(decide.actor.slot) && !self.is_decided(decide.actor.tenant, &decide.request);
+        if !is_new || quota_check.shortfalls().next().is_none() {
+            return Vec::new();
+        }
+        let Ok(agent) = self.validate_evaluation(decide) else { return Vec::new() };
+        let pending = self.compute_verdict(now_ns, decide, agent, quota_check);
+        if !pending.decided.verdict.is_allowed() {
+            return Vec::new();
+        }
+
+        let mut requests = Vec::new();
+        for (lease, cost, consumes_quota) in pending.quota_check.shortfalls().take(LIMITS_MATCHING_MAX) {
+            let immediate_units = if consumes_quota { cost } else { 0 };
+            let request = self.lease_request(lease, cost, decide.is_critical, now_ns);
+            requests.push(LeaseDemandV1 { pinned_units: 0, immediate_units, ..request });
+        }
+        requests
+    }
+
     /// Builds a lease request for every limit whose lease is too small for the action, ordered by
     /// limit number. Returns `None` if all leases are large enough.
     ///
@@ -33,7 +81,7 @@ impl Ledger {
             self.quota.leases.pin(&lease, cost, self.now_ns);
         }
         let demands = shortfalls.into_iter().map(|(lease, cost, consumes_quota)| {
-            let demand = self.lease_request(lease, cost, is_critical);
+            let demand = self.lease_request(lease, cost, is_critical, self.now_ns);
             let pinned_ns = if lease == first { PIN_NS } else { SHORT_PIN_NS };
             LeaseDemandV1 { pinned_ns, immediate_units: if consumes_quota { cost } else { 0 }, ..demand }
         });
@@ -42,17 +90,24 @@ impl Ledger {
 
     /// Builds one lease request, for the missing units plus the units that this partition expects
     /// to need soon.
-    fn lease_request(&self, lease: LeaseKey, cost: u64, is_critical: bool) -> LeaseDemandV1 {
+    fn lease_request(&self, lease: LeaseKey, cost: u64, is_critical: bool, now_ns: u64) -> LeaseDemandV1 {
         let share = self.quota.leases.share(&lease);
-        let waiting_units = cost.saturating_add(share.debt(self.now_ns));
+        let waiting_units = cost.saturating_add(share.debt(now_ns));
         // For a non-refilling limit, subtract the lease's remaining balance from the request. The
         // parent may have too few units left to cover the whole cost, but enough to cover the
         // difference. The balance of a refilling limit may expire before the grant arrives, so it
         // is not subtracted.
-        let balance = share.balance(self.now_ns);
+        let balance = share.balance(now_ns);
         let may_expire = share.until_ns != u64::MAX;
         let needed_units = if may_expire || balance >= waiting_units { waiting_units } else { waiting_units - balance };
-        let desired_units = waiting_units.saturating_add(self.target_lease_size(&lease, is_critical, self.now_ns));
+        let mut advance_units = self.target_lease_size(&lease, is_critical, now_ns);
+        if let Some(limit) = self.limit_of_lease(&lease, now_ns)
+            && limit.definition.has_many_counters()
+            && !is_critical
+        {
+            advance_units = advance_units.max(first_grant_size(limit.meter_without_window(), cost));
+        }
+        let desired_units = waiting_units.saturating_add(advance_units);
         LeaseDemandV1 {
             needed_units,
             waiting_units,
@@ -112,7 +167,8 @@ impl Ledger {
             if !is_critical && let Some(renewal) = self.renewal_request(lease, now_ns) {
                 return Some(renewal);
             }
-            return if share.is_usage_stale(now_ns) { Some(demand) } else { None };
+            let is_due = share.is_usage_stale(now_ns) || self.must_report_before_closing(&lease, &share, now_ns);
+            return if is_due { Some(demand) } else { None };
         }
 
         let waiting_units = debt.saturating_add(1);
@@ -149,23 +205,110 @@ impl Ledger {
             let limit = if is_active { self.quota.limits.get_version(lease.limit, lease.created_rev) } else { None };
             let in_use = limit.map(|limit| limit.meter(now_ns).leases_in_use(*lease, now_ns));
             let renewals = in_use.into_iter().flatten().filter_map(move |lease| self.renewal_request(lease, now_ns));
-            let report = if should_return { Some(self.report_request(*lease, false)) } else { None };
+            let should_report = should_return || self.must_report_before_closing(lease, share, now_ns);
+            let report = if should_report { Some(self.report_request(*lease, false)) } else { None };
             renewals.chain(report)
         })
     }
 
+    /// Returns `true` if a lease cannot be closed until the parent has opened an account for its totals.
+    fn must_report_before_closing(&self, lease: &LeaseKey, share: &LeaseShare, now_ns: u64) -> bool {
+        let is_backing_off =
+            share.is_parent_full && now_ns < share.parent_usage.at_ns.saturating_add(FULL_PARENT_RETRY_NS);
+        share.needs_lifetime(now_ns)
+            && !is_backing_off
+            && self.limit_of_lease(lease, now_ns).is_some_and(|limit| !limit.meter_without_window().is_refilling())
+    }
+
+    /// Returns the leases that the leader should close at its time `now_ns`, each with the start of its
+    /// lifetime. This scans all leases.
+    pub fn idle_leases(&self, now_ns: u64) -> Vec<(LeaseKey, u64)> {
+        let reserved = LazyCell::new(|| self.reserved());
+        self.quota.idle_leases(
+            |lease| reserved.contains_key(&(lease.limit, lease.key, KeyedId::NONE)),
+            now_ns.max(self.now_ns),
+        )
+    }
+
+    /// Returns the leases that this parent granted long ago, and that their children have never
+    /// acknowledged, each with its child. This scans all accounts.
+    pub fn lost_grants(&self, now_ns: u64) -> Vec<(LeaseKey, u32)> {
+        let now_ns = now_ns.max(self.now_ns);
+        self.quota
+            .leases
+            .lost_grants(now_ns)
+            .filter(|(lease, _)| self.limit_of_lease(lease, now_ns).is_some())
+            .collect()
+    }
+
+    /// Returns the lifetime that this parent has opened for a child's lease on a non-refilling limit, if any.
+    pub fn granted_lifetime(&self, lease: &LeaseKey, child: u32) -> Option<GrantedLifetimeV1> {
+        let account = self.quota.leases.accounts.get(&(*lease, child))?;
+        let lifetime = GrantedLifetimeV1 { start_ns: account.lifetime_start_ns, granted: account.granted };
+        (lifetime.start_ns > 0).then_some(lifetime)
+    }
+
+    /// Applies one step of closing leases. See [`crate::quota::close`].
+    pub(super) fn close_leases(&mut self, step: &CloseStepV1) -> OutcomeV1 {
+        let now_ns = self.now_ns;
+        let mut ready = Vec::new();
+        match step {
+            CloseStepV1::Close(lifetimes) => {
+                for (lease, start_ns) in lifetimes.iter().take(LEASES_PER_CLOSE_MAX) {
+                    if let Some(meter) = self.non_refilling_meter(lease)
+                        && let Some(totals) = self.quota.leases.close(lease, *start_ns, meter, now_ns)
+                    {
+                        ready.push((*lease, totals));
+                    }
+                }
+            }
+            CloseStepV1::Merge { child, closed } => {
+                for (lease, totals) in closed.iter().take(LEASES_PER_CLOSE_MAX) {
+                    if self.owns(lease.slot) && self.quota.merge_lifetime(lease, *child, totals, now_ns) {
+                        ready.push((*lease, *totals));
+                    }
+                }
+                // The sweep visits more counters than were just created, so unused ones cannot accumulate.
+                self.quota.sweep(now_ns, 2 * ready.len());
+            }
+            CloseStepV1::Forget(lifetimes) => {
+                for (lease, start_ns) in lifetimes.iter().take(LEASES_PER_CLOSE_MAX) {
+                    if let Some(meter) = self.non_refilling_meter(lease) {
+                        self.quota.leases.forget(lease, *start_ns, meter, now_ns);
+                    }
+                }
+            }
+        }
+        OutcomeV1::LeasesClosed(ready)
+    }
+
+    /// Returns the kind and cap of a lease's limit, or `None` if the limit is unknown or refills over time.
+    pub(super) fn non_refilling_meter(&self, lease: &LeaseKey) -> Option<Meter> {
+        let meter = self.quota.limits.get_version(lease.limit, lease.created_rev)?.meter_without_window();
+        if meter.is_refilling() { None } else { Some(meter) }
+    }
+
     /// Grants a lease. This runs in the parent partition.
     pub(super) fn grant_lease(&mut self, demand: &LeaseDemandV1) -> OutcomeV1 {
+        if !self.owns(demand.lease.slot) {
+            return OutcomeV1::SlotElsewhere;
+        }
         let Some(limit) = self.limit_of_lease(&demand.lease, self.now_ns) else { return OutcomeV1::NoEffect };
         let meter = limit.usable_meter(demand.is_critical, self.now_ns);
         self.quota.sweep_leases(&demand.lease, self.now_ns);
+        if self.quota.is_full_for_counter(&demand.lease, meter) {
+            self.quota.sweep(self.now_ns, SWEPT_PER_DECISION);
+            if self.quota.is_full_for_counter(&demand.lease, meter) {
+                return OutcomeV1::LeaseTableFull;
+            }
+        }
         let result = if meter.is_refilling() {
             self.quota.grant_refilling(meter, demand, self.now_ns)
         } else {
-            self.quota.leases.grant(demand, meter.cap())
+            self.quota.grant_non_refilling(meter.cap(), demand, self.now_ns)
         };
-        let Some(GrantResult { lifetime_ns, granted, freed, wait_ns, used }) = result else {
-            return OutcomeV1::NoEffect;
+        let Some(GrantResult { lifetime_ns, granted, wait_ns, used, closed }) = result else {
+            return OutcomeV1::LeaseTableFull;
         };
 
         // `granted` is a total, which starts again from 0 in a new lifetime.
@@ -184,7 +327,7 @@ impl Ledger {
         let mut other_children: Vec<u32> = other_children.map(|(child, _)| child).collect();
         other_children.sort_unstable();
         other_children.dedup();
-        OutcomeV1::LeaseGranted { lifetime_ns, granted, freed, wait_ns, other_children, used }
+        OutcomeV1::LeaseGranted { lifetime_ns, granted, wait_ns, other_children, used, closed }
     }
 
     /// Returns the value of [`LeaseGrantV1::headroom`] for a lease that this partition grants.

@@ -9,7 +9,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nethical_protocol::control::LimitKind;
 use nethical_protocol::control::caller::HoldAuthority;
 use nethical_protocol::decision::AgentStatus;
 use nethical_protocol::ids::{GroupId, KeyedId, Slot};
@@ -24,7 +23,6 @@ use crate::dedup::Dedup;
 use crate::hold::verdict_of;
 use crate::offenders::DISCARDED_LEAF_INDEX_MIN;
 use crate::ownership::Ownership;
-use crate::quota::lease::{LeaseAccount, LeaseShare};
 use crate::targets::Targets;
 
 /// Counts of the approvals and reservations that a restore from backup has ended.
@@ -148,15 +146,6 @@ impl Ledger {
             self.offenders.entries.insert(*requester, offender);
         }
     }
-
-    /// Returns the kind of a lease's limit, or `None` if the limit is unknown or refills over time.
-    pub(super) fn non_refilling_kind(&self, lease: &LeaseKey) -> Option<LimitKind> {
-        let limit = self.quota.limits.get_version(lease.limit, lease.created_rev)?;
-        if limit.meter(self.now_ns).is_refilling() {
-            return None;
-        }
-        Some(limit.definition.kind)
-    }
 }
 
 /// Returns the time at which a hold expires, or `u64::MAX` if it is permanent.
@@ -164,52 +153,45 @@ fn expiry_ns(hold: AgentHold) -> u64 {
     if hold.until_ns == 0 { u64::MAX } else { hold.until_ns }
 }
 
-/// Makes parent and child partitions agree on all leases.
+/// Closes all leases, and adds their spending to the counters of their parents.
 ///
-/// Afterwards no lease has any unspent units. If the parent and a child disagree about how much the
-/// child has spent, both record the higher figure. All ledgers must be at the same control
-/// revision.
+/// If the parent and a child disagree about how much the child has spent, the higher figure is
+/// recorded. All ledgers must be at the same control revision.
 pub fn reconcile_leases(
     ledgers: &mut BTreeMap<GroupId, &mut Ledger>,
     parent_of: impl Fn(&LeaseKey) -> Option<GroupId>,
 ) {
-    // The highest spending that either side knows of, by lease and child.
-    let mut spent: BTreeMap<(LeaseKey, u32), u64> = BTreeMap::new();
-    let mut record_spent = |key, units: u64| {
-        let highest = spent.entry(key).or_default();
-        *highest = units.max(*highest);
-    };
+    let mut reports: BTreeMap<(LeaseKey, u32), CountersV1> = BTreeMap::new();
     for ledger in ledgers.values_mut() {
-        let shares: Vec<_> = ledger.quota.leases.shares.iter().map(|(lease, share)| (*lease, *share)).collect();
-        for (lease, share) in shares {
-            match ledger.non_refilling_kind(&lease) {
-                Some(_) => record_spent((lease, ledger.group), share.counters.spent),
-                // A refilling limit needs no reconciliation, because the parent's record of the
-                // lease expires within seconds.
-                None => ledger.quota.leases.discard_share(&lease),
+        for (lease, share) in std::mem::take(&mut ledger.quota.leases.shares).iter() {
+            if ledger.non_refilling_meter(lease).is_some() {
+                reports.insert((*lease, ledger.group), share.counters);
+            } else {
+                // A refilling limit needs no reconciliation, because the parent's record of the lease
+                // expires within seconds.
+                let discarded_ns = &mut ledger.quota.leases.discarded_lifetime_ns;
+                *discarded_ns = share.counters.lifetime_start_ns.max(*discarded_ns);
             }
         }
-        for (key, account) in ledger.quota.leases.accounts.iter() {
-            match ledger.non_refilling_kind(&key.0) {
-                // A concurrency limit counts running calls. No call is running after a restore,
-                // whatever the child last reported.
-                Some(LimitKind::Concurrency { .. }) => record_spent(*key, 0),
-                Some(_) => record_spent(*key, account.used),
-                None => {}
+        for account_key in ledger.quota.leases.accounts.keys() {
+            if ledger.non_refilling_meter(&account_key.0).is_some() {
+                reports.entry(*account_key).or_default();
             }
         }
     }
 
-    // Both sides now record exactly the spent units as granted.
-    for ((lease, child), spent) in spent {
-        if let Some(child) = ledgers.get_mut(&GroupId(child)) {
-            let counters = CountersV1 { granted: spent, spent, ..CountersV1::default() };
-            let share = LeaseShare { counters, until_ns: u64::MAX, ..LeaseShare::default() };
-            child.quota.leases.shares.insert(lease, share);
+    for ((lease, child), reported) in reports {
+        let Some(parent) = parent_of(&lease).and_then(|parent| ledgers.get_mut(&parent)) else { continue };
+        let mut spent = parent.quota.leases.unmerged_spending(&lease, child, &reported);
+        if let Some(account) = parent.quota.leases.accounts.remove(&(lease, child)) {
+            // The child's backup may be so recent that it has closed and forgotten the account's lifetime.
+            let oldest_ns = reported.closed.map_or(reported.lifetime_start_ns, |closed| closed.start_ns);
+            let is_forgotten = account.lifetime_start_ns < oldest_ns;
+            spent = if is_forgotten { spent + i128::from(account.used) } else { spent.max(account.used.into()) };
         }
-        if let Some(parent) = parent_of(&lease).and_then(|parent| ledgers.get_mut(&parent)) {
-            let account = LeaseAccount { granted: spent, used: spent, until_ns: u64::MAX, ..LeaseAccount::default() };
-            parent.quota.leases.accounts.insert((lease, child), account);
+        // The counter has room for one window only, which must not be one that has yet to start.
+        if lease.window_ns <= parent.now_ns {
+            parent.quota.add_closed_spending(&lease, spent.max(0), parent.now_ns);
         }
     }
 }
@@ -263,7 +245,10 @@ pub fn reconcile_slots(
             predecessors.extend(part.ownership.predecessors.iter().filter(|group| *group != owner));
             predecessors.sort_unstable();
             predecessors.dedup();
+            // The owner's backup may be older than the part. It has not merged the leases that it opened since.
+            let merged_lifetime_ns = ledger.quota.leases.merged_lifetime_ns;
             ledger.absorb(part);
+            ledger.quota.leases.merged_lifetime_ns = merged_lifetime_ns;
         }
     }
 

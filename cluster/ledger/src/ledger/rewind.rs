@@ -76,10 +76,16 @@ impl Ledger {
     /// Discards the leases for budget windows that have not started yet, and all leases on
     /// refilling limits.
     fn discard_future_leases(&mut self, now_ns: u64) {
-        let is_invalid = |lease: &LeaseKey| self.non_refilling_kind(lease).is_none() || lease.window_ns > now_ns;
+        let is_invalid = |lease: &LeaseKey| self.non_refilling_meter(lease).is_none() || lease.window_ns > now_ns;
         let shares: Vec<_> = self.quota.leases.shares.keys().copied().filter(is_invalid).collect();
-        let accounts = self.quota.leases.accounts.keys().copied();
-        let accounts: Vec<_> = accounts.filter(|(lease, _)| is_invalid(lease)).collect();
+        // The frozen state of a handoff has accounts but no limits, so the account must show its limit's kind.
+        let mut accounts = Vec::new();
+        for ((lease, child), account) in self.quota.leases.accounts.iter() {
+            let is_refilling = account.lifetime_start_ns == 0;
+            if is_refilling || lease.window_ns > now_ns {
+                accounts.push((*lease, *child));
+            }
+        }
         let leases = &mut self.quota.leases;
         for lease in &shares {
             leases.shares.remove(lease);
@@ -88,5 +94,6 @@ impl Ledger {
             leases.accounts.remove(key);
         }
         leases.discarded_lifetime_ns = leases.discarded_lifetime_ns.min(now_ns);
+        leases.merged_lifetime_ns = leases.merged_lifetime_ns.min(now_ns);
     }
 }

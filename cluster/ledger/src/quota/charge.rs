@@ -6,16 +6,15 @@
 //! because their settlement refunds them.
 //!
 //! For a shared budget, a charge changes this partition's lease. A positive amount can overdraw the
-//! lease. A credit adds to its balance, which the parent can recall for other partitions.
-
-use std::collections::BTreeMap;
+//! lease. A credit adds to its balance, which the parent can recall for other partitions, or
+//! reduces the spending of closed leases.
 
 use nethical_protocol::charge::ChargeEffect;
 use nethical_protocol::control::LimitKind;
-use nethical_protocol::ids::{KeyedId, LimitNumber};
 
 use super::bucket::{Bucket, Meter};
 use super::check::{LimitCheck, QuotaCheck, limit_state_of};
+use super::reservation::ReservedByCounter;
 use super::table::Limit;
 use super::{BucketKey, Claim, LimitSubject, Quota};
 use crate::command::{BudgetGateV1, ChargeV1};
@@ -62,7 +61,7 @@ impl Quota {
     pub(crate) fn plan_charge(
         &self,
         charge: &ChargeV1,
-        reserved: &BTreeMap<(LimitNumber, KeyedId), u64>,
+        reserved: &ReservedByCounter,
         now_ns: u64,
     ) -> Vec<ChargedLimitV1> {
         let planned = self.budgets_of(charge).map(|(limit, key, amount)| {
@@ -70,10 +69,14 @@ impl Quota {
             let lease = limit.lease_at(key, now_ns);
             let bucket = self.buckets.get(&key);
             let (used, is_full) = match &lease {
-                Some(lease) => (self.leases.share(lease).counters.spent, self.leases.is_full_for_share(lease)),
+                Some(lease) => {
+                    let share = self.leases.share(lease);
+                    let used = share.counters.spent.saturating_add(share.parent_usage.closed);
+                    (used, self.leases.is_full_for_share(lease))
+                }
                 None => (meter.units(meter.used(bucket, now_ns)), bucket.is_none() && !self.admits_counter(key.tenant)),
             };
-            let spent = used.saturating_sub(reserved.get(&(key.limit, key.key)).copied().unwrap_or(0));
+            let spent = used.saturating_sub(reserved.get(&(key.limit, key.key, key.agent)).copied().unwrap_or(0));
 
             // The budget's current window does not contain the usage that the charge corrects.
             let is_earlier = charge.effective_ns.is_some_and(|at_ns| at_ns < limit.window_start_ns(now_ns))
@@ -106,7 +109,7 @@ impl Quota {
             let meter = limit.meter(now_ns);
             let units = charged_limit.amount.unsigned_abs();
             match limit.lease_at(charged_limit.key, now_ns) {
-                Some(lease) if charged_limit.amount < 0 => self.leases.refund_unused(&lease, units),
+                Some(lease) if charged_limit.amount < 0 => self.leases.refund_unused(&lease, meter, units),
                 Some(lease) => self.leases.overdraw(lease, meter, units, now_ns),
                 None => {
                     // A credit has no time of its own, so a rolling window takes it from its oldest

@@ -1,7 +1,7 @@
 //! Leases, which let several partitions share a limit without coordinating on every action.
 //!
 //! Each counter of a shared limit is managed by one partition, its *parent*. The limit's number and
-//! the counter's key are hashed to a slot, and the parent is the partition that first owned that
+//! the counter's key are hashed to a slot, and the parent is the partition that owns that
 //! slot. The partitions whose agents are charged to the counter are its *children*. The parent must
 //! lease units to a child before the child can spend them. The child's side of a lease is a
 //! [`LeaseShare`], and the parent's side is an [`LeaseAccount`].
@@ -17,9 +17,10 @@
 //!   therefore never exceeds the cap, even if nodes crash or become unreachable. A budget has a
 //!   separate lease for each calendar window. The child selects the window by its own log time, so
 //!   the clocks of different partitions are never compared. Units are never reclaimed by a timeout.
-//!   Units that a child still holds at the end of the window expire.
+//!   Units that a child still holds at the end of the window expire. A child closes an idle lease,
+//!   which ends its *lifetime*. See [`super::close`].
 //! - *Refilling limits* (rate limits and rolling windows) regain capacity over time, but only at
-//!   the parent. Their leases are valid for a short period, called a *lifetime*. See
+//!   the parent. The lifetime of their leases is short, and ends by itself. See
 //!   [`super::refill`].
 //!
 //! A lease is sized according to the child's recent usage and is renewed before it runs out. See
@@ -120,6 +121,8 @@ pub struct LeaseShare {
     /// Whether the last refused request was for a critical action. If so, the parent has no units
     /// for any action.
     pub is_refused_to_all: bool,
+    /// Whether the parent refused the last request because its table was full.
+    pub is_parent_full: bool,
     /// Units that are set aside for actions that are waiting for the leases of other limits.
     pub pinned_units: u64,
     /// Log time until which the parent cannot recall the pinned units. Without pinning, two actions
@@ -196,6 +199,13 @@ pub struct LeaseAccount {
     /// An estimate of the units spent, used for usage reports. It is the spending that the child
     /// reported, plus the granted units that waiting actions are about to spend.
     pub used: u64,
+    /// Start of the lifetime of a lease on a non-refilling limit. 0 for a refilling limit, whose
+    /// accounts have it in their key.
+    pub lifetime_start_ns: u64,
+    /// Total credits that the child has reported, and that the parent has applied to its counter.
+    pub credited: u64,
+    /// Whether a report has shown that the child received this lifetime.
+    pub is_acknowledged: bool,
 }
 
 impl LeaseAccount {
@@ -216,6 +226,8 @@ impl LeaseAccount {
     pub(super) fn apply_report(&mut self, reported: &CountersV1) {
         self.returned = self.returned.max(reported.returned.min(self.granted));
         self.used = reported.spent;
+        // The parent's leader may itself fill in `granted`, so only the other totals come from the child.
+        self.is_acknowledged |= reported.spent > 0 || reported.returned > 0 || reported.credited > 0;
     }
 }
 
@@ -227,14 +239,13 @@ pub struct GrantResult {
     pub lifetime_ns: (u64, u64),
     /// Total units granted to the child during the lease's current lifetime.
     pub granted: u64,
-    /// Units that the child newly reported as returned in its request. For a refilling limit, this
-    /// also includes the units that it newly reported as spent.
-    pub freed: u64,
     /// Nanoseconds until enough units are available, or 0 if they are available now or the time is
     /// unknown.
     pub wait_ns: u64,
     /// Total units used by all children, as far as they have reported them.
     pub used: u64,
+    /// The part of `used` that was spent under leases that are closed.
+    pub closed: u64,
 }
 
 /// The leases of a partition, in its roles as child and as parent.
@@ -249,6 +260,9 @@ pub struct Leases {
     /// mistaken for a stale one: leases last longer than the maximum clock skew, so a new lease
     /// always has a later start time.
     pub(crate) discarded_lifetime_ns: u64,
+    /// The start time of the newest lifetime that this partition has merged into a counter. A lifetime
+    /// that started later is either open or unknown to this partition.
+    pub(crate) merged_lifetime_ns: u64,
 }
 
 impl Leases {
@@ -283,31 +297,36 @@ impl Leases {
     /// records the returned units, then grants units from what is left of `cap`.
     ///
     /// Returns `None` if this partition has no room for another account.
-    pub fn grant(&mut self, demand: &LeaseDemandV1, cap: u64) -> Option<GrantResult> {
+    pub fn grant(&mut self, demand: &LeaseDemandV1, cap: u64, now_ns: u64) -> Option<GrantResult> {
         let account_key = (demand.lease, demand.child);
-        if self.is_full_for_account(&account_key) {
-            return None;
+        let reported = demand.counters;
+        let mut leased_elsewhere = 0u64;
+        let mut used = reported.spent;
+        for (child, account) in self.accounts_of(&demand.lease, false) {
+            if child != demand.child {
+                leased_elsewhere = leased_elsewhere.saturating_add(account.outstanding());
+                used = used.saturating_add(account.used);
+            }
         }
 
-        let others = self.accounts_of(&demand.lease, false).filter(|(child, _)| *child != demand.child);
-        let (leased_elsewhere, used) =
-            others.fold((0, demand.counters.spent), |(leased, used): (u64, u64), (_, account)| {
-                (leased.saturating_add(account.outstanding()), used.saturating_add(account.used))
-            });
-
-        let account =
-            self.accounts.get_or_insert(account_key, LeaseAccount { until_ns: u64::MAX, ..LeaseAccount::default() });
-        let reported = demand.counters;
-        always!(
-            reported.granted <= account.granted,
-            "lease-granted-first",
-            "{demand:?} and the parent knows {account:?}"
-        );
-        let returned_before = account.returned;
-        account.apply_report(&reported);
+        let existing = self.accounts.get(&account_key).copied();
+        let lifetime_start_ns = now_ns.max(self.merged_lifetime_ns.saturating_add(1));
+        let mut account =
+            existing.unwrap_or(LeaseAccount { lifetime_start_ns, until_ns: u64::MAX, ..LeaseAccount::default() });
+        let mut received = 0;
+        let is_same_lifetime = reported.lifetime_start_ns == account.lifetime_start_ns;
+        if is_same_lifetime {
+            always!(
+                reported.granted <= account.granted,
+                "lease-granted-first",
+                "{demand:?} and the parent knows {account:?}"
+            );
+            account.apply_report(&reported);
+            received = reported.granted;
+        }
         // If the child has not received the previous grant yet, repeat that grant instead of adding
         // to it.
-        if reported.granted >= account.granted {
+        if received >= account.granted {
             let free = cap.saturating_sub(leased_elsewhere).saturating_sub(account.outstanding());
             let grant = units_to_grant(free, demand);
             account.granted = account.granted.saturating_add(grant);
@@ -315,10 +334,21 @@ impl Leases {
             sometimes!(grant == 0 && demand.needed_units > 0, "a parent had no capacity left to lease");
         }
         // Units for waiting actions count as used, because those actions are about to run.
-        account.used = reported.spent.saturating_add(demand.immediate_units.min(account.idle()));
-        let granted = account.granted;
-        let freed = account.returned - returned_before;
-        Some(GrantResult { lifetime_ns: (0, u64::MAX), granted, freed, wait_ns: 0, used })
+        if is_same_lifetime || reported.lifetime_start_ns == 0 {
+            account.used = reported.spent;
+            account.used = account.used.saturating_add(demand.immediate_units.min(account.idle()));
+        }
+
+        // A child needs an account only for a grant, or to report a debt or a credit.
+        let result = GrantResult { lifetime_ns: (0, u64::MAX), granted: 0, wait_ns: 0, used, closed: 0 };
+        if existing.is_none() && account.granted == 0 && reported.debt() == 0 && reported.credited == 0 {
+            return Some(result);
+        }
+        if self.is_full_for_account(&account_key) {
+            return None;
+        }
+        self.accounts.insert(account_key, account);
+        Some(GrantResult { lifetime_ns: (account.lifetime_start_ns, u64::MAX), granted: account.granted, ..result })
     }
 
     /// Applies the parent's response to a lease request. This runs in the child partition. The
@@ -338,6 +368,10 @@ impl Leases {
         let is_late = lifetime_start_ns > 0 && lifetime_start_ns <= self.discarded_lifetime_ns && !is_current_lifetime;
         if is_late {
             sometimes!(true, "a grant arrived after its lease state was removed");
+            // The parent repeats the grant of a non-refilling limit until its lifetime is closed.
+            if until_ns == u64::MAX {
+                self.shares.get_or_insert(grant.lease, LeaseShare::default()).reject_lifetime(lifetime_start_ns);
+            }
             return None;
         }
 
@@ -345,15 +379,17 @@ impl Leases {
         let share = self.shares.get_or_insert(grant.lease, LeaseShare::default());
         share.recent_use = recent;
         share.headroom = grant.headroom;
-        let parent_usage = ParentUsage::from_report(grant.used, grant.reported, share.counters.spent, now_ns);
+        let parent_usage = ParentUsage::from_report(grant, share.counters.spent, now_ns);
 
-        // Units that were overdrawn in the lease's previous lifetime move to the new lifetime,
-        // because the parent does not know about them yet.
+        // Units that were overdrawn or credited before the new lifetime move to it, because the parent
+        // has not recorded them yet.
         let debt = share.debt(now_ns);
+        let credited = share.counters.credited;
         let is_newer_lifetime = lifetime_start_ns > share.counters.lifetime_start_ns;
-        if is_newer_lifetime && (grant.granted > 0 || debt > 0) {
+        if is_newer_lifetime && (grant.granted > 0 || debt > 0 || credited > 0) {
             let spent_at_ns = if debt > 0 { share.counters.spent_at_ns } else { 0 };
-            share.counters = CountersV1 { lifetime_start_ns, spent: debt, spent_at_ns, ..CountersV1::default() };
+            share.counters =
+                CountersV1 { lifetime_start_ns, spent: debt, spent_at_ns, credited, ..CountersV1::default() };
             share.until_ns = until_ns;
         }
         // Totals are merged by their maximum, so a repeated or delayed grant adds and pins nothing.
@@ -373,6 +409,7 @@ impl Leases {
             refusal_deadline(if is_wait_known { grant.wait_ns.min(REFUSAL_NS) } else { REFUSAL_NS });
         share.available_at_ns = if is_wait_known { refusal_deadline(grant.wait_ns) } else { 0 };
         share.is_refused_to_all = grant.is_refused && grant.is_critical;
+        share.is_parent_full = grant.is_table_full;
         if grant.is_refused || is_wait_known {
             share.renewal_paused_until_ns = now_ns.saturating_add(RENEWAL_PAUSE_NS);
         }
@@ -420,17 +457,44 @@ impl Leases {
     }
 
     /// Adds the unused units of a reservation back to the lease, where they can be spent until the
-    /// window ends. This must be called only for non-refilling limits.
-    pub fn refund_unused(&mut self, lease: &LeaseKey, unused: u64) {
+    /// window ends. Units that were spent under a closed lease are credited to the parent's counter
+    /// instead. This must be called only for non-refilling limits.
+    pub fn refund_unused(&mut self, lease: &LeaseKey, meter: Meter, unused: u64) {
+        let mut credit = unused;
         if let Some(share) = self.shares.get_mut(lease) {
+            credit = unused.saturating_sub(share.counters.spent);
             share.counters.spent = share.counters.spent.saturating_sub(unused);
         }
+        if credit == 0 || meter.counts_reservations() {
+            return;
+        }
+
+        let share = self.shares.get_or_insert(*lease, LeaseShare::default());
+        share.counters.credited = share.counters.credited.saturating_add(credit);
+        share.parent_usage.used = share.parent_usage.used.saturating_sub(credit);
+        share.parent_usage.closed = share.parent_usage.closed.saturating_sub(credit);
+        // The parent has units again, so its last refusal no longer applies.
+        share.refused_until_ns = 0;
+        share.exhausted_until_ns = 0;
+        share.exhausted_critical_until_ns = 0;
     }
 
     /// Discards this partition's side of a lease.
     pub fn discard_share(&mut self, lease: &LeaseKey) {
         if let Some(share) = self.shares.remove(lease) {
             self.discarded_lifetime_ns = self.discarded_lifetime_ns.max(share.counters.lifetime_start_ns);
+        }
+    }
+
+    /// Discards both sides of all leases on a limit that was removed or whose counters were reset.
+    pub(crate) fn discard_limit(&mut self, limit: LimitNumber) {
+        let shares: Vec<LeaseKey> = self.shares.keys().filter(|lease| lease.limit == limit).copied().collect();
+        for lease in &shares {
+            self.shares.remove(lease);
+        }
+        let accounts: Vec<_> = self.accounts.keys().filter(|(lease, _)| lease.limit == limit).copied().collect();
+        for account_key in &accounts {
+            self.accounts.remove(account_key);
         }
     }
 
@@ -470,6 +534,9 @@ impl Meter {
         let may_get_reserve = is_critical && !share.is_refused_to_all;
         if !share.is_refused(has_requested_lease, now_ns) || may_get_reserve {
             return CapacityCheck::LeaseShort;
+        }
+        if share.is_parent_full {
+            return CapacityCheck::NoCounter;
         }
         sometimes!(matches!(self, Self::Budget { .. }), "a leased budget ran out");
         sometimes!(self.is_refilling(), "a leased rate or rolling window had no capacity");
@@ -513,15 +580,18 @@ pub struct ParentUsage {
     pub used: u64,
     /// The part of `used` that this child spent in the current lifetime of its lease.
     pub spent: u64,
+    /// The part of `used` that was spent under leases that are closed.
+    pub closed: u64,
     /// The child's log time when it received the report, or 0 if it has not received one.
     pub at_ns: u64,
 }
 
 impl ParentUsage {
-    /// Brings the parent's total, `used`, up to date. That total includes only the `reported` units
-    /// of this child, which has by now spent `spent` units, so the difference is added.
-    pub(super) fn from_report(used: u64, reported: u64, spent: u64, at_ns: u64) -> Self {
-        Self { used: used.saturating_add(spent).saturating_sub(reported), spent, at_ns }
+    /// Brings the total in the parent's response up to date. That total includes only the units that
+    /// this child had reported. It has by now spent `spent` units, so the difference is added.
+    fn from_report(grant: &LeaseGrantV1, spent: u64, at_ns: u64) -> Self {
+        let used = grant.used.saturating_add(spent).saturating_sub(grant.reported);
+        Self { used, spent, closed: grant.closed, at_ns }
     }
 }
 

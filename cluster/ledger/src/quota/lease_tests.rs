@@ -31,27 +31,18 @@ fn demand(child: u32, share: LeaseShare, needed_units: u64, desired_units: u64) 
     }
 }
 
+/// The parent's log time, which is also the start of every lifetime.
+const NOW_NS: u64 = 1;
+
 fn grant_of(granted: u64) -> LeaseGrantV1 {
-    LeaseGrantV1 {
-        lease: LEASE,
-        lifetime_ns: (0, u64::MAX),
-        granted,
-        is_refused: false,
-        wait_ns: 0,
-        is_critical: false,
-        pinned_units: 0,
-        pinned_ns: 0,
-        used: 0,
-        reported: 0,
-        headroom: 0,
-    }
+    LeaseGrantV1 { lease: LEASE, lifetime_ns: (NOW_NS, u64::MAX), granted, ..LeaseGrantV1::default() }
 }
 
 #[test]
 fn a_lost_grant_is_repeated_without_granting_more() {
     let mut parent = Leases::default();
-    let first = parent.grant(&demand(2, LeaseShare::default(), 10, 10), 100).expect("it fits");
-    let again = parent.grant(&demand(2, LeaseShare::default(), 10, 10), 100).expect("it fits");
+    let first = parent.grant(&demand(2, LeaseShare::default(), 10, 10), 100, NOW_NS).expect("it fits");
+    let again = parent.grant(&demand(2, LeaseShare::default(), 10, 10), 100, NOW_NS).expect("it fits");
     assert_eq!((first.granted, again.granted), (10, 10));
 }
 
@@ -80,6 +71,15 @@ fn waiting_actions_get_the_available_units_if_the_smallest_need_is_met() {
 }
 
 #[test]
+fn a_usage_report_that_joins_a_request_does_not_cancel_its_need() {
+    for needs in [[5, 0], [0, 5]] {
+        let [mut joined, other] = needs.map(|need| demand(2, LeaseShare::default(), need, need));
+        joined.merge(&other);
+        assert_eq!(units_to_grant(40, &joined), 5);
+    }
+}
+
+#[test]
 fn pinned_units_are_not_returned_until_the_pin_expires() {
     let mut child = Leases::default();
     child.accept_grant(&LeaseGrantV1 { pinned_units: 3, pinned_ns: 5, ..grant_of(10) }, 100);
@@ -105,17 +105,17 @@ fn pinned_units_are_not_returned_until_the_pin_expires() {
 fn returned_units_can_be_granted_to_another_child() {
     let mut parent = Leases::default();
     let mut child = Leases::default();
-    let account = parent.grant(&demand(2, LeaseShare::default(), 100, 100), 100).expect("it fits");
+    let account = parent.grant(&demand(2, LeaseShare::default(), 100, 100), 100, NOW_NS).expect("it fits");
     child.accept_grant(&grant_of(account.granted), 0);
     child.spend(LEASE, 30, 0);
-    assert_eq!(parent.grant(&demand(3, LeaseShare::default(), 1, 1), 100).expect("it fits").granted, 0);
+    assert_eq!(parent.grant(&demand(3, LeaseShare::default(), 1, 1), 100, NOW_NS).expect("it fits").granted, 0);
     let share = child.return_unused(&LEASE, 0).expect("a share");
     assert_eq!((share.balance(0), share.counters.returned), (0, 70));
-    parent.grant(&demand(2, share, 0, 0), 100);
-    assert_eq!(parent.grant(&demand(3, LeaseShare::default(), 70, 70), 100).expect("it fits").granted, 70);
-    let received =
-        LeaseShare { counters: CountersV1 { granted: 70, ..CountersV1::default() }, ..LeaseShare::default() };
-    assert_eq!(parent.grant(&demand(3, received, 1, 1), 100).expect("it fits").granted, 70);
+    parent.grant(&demand(2, share, 0, 0), 100, NOW_NS);
+    assert_eq!(parent.grant(&demand(3, LeaseShare::default(), 70, 70), 100, NOW_NS).expect("it fits").granted, 70);
+    let counters = CountersV1 { lifetime_start_ns: NOW_NS, granted: 70, ..CountersV1::default() };
+    let received = LeaseShare { counters, ..LeaseShare::default() };
+    assert_eq!(parent.grant(&demand(3, received, 1, 1), 100, NOW_NS).expect("it fits").granted, 70);
 }
 
 /// Messages are delayed, duplicated and delivered in any order. Children spend whatever their local
@@ -144,7 +144,7 @@ fn spending_never_exceeds_the_cap_in_any_message_order() {
                 0 => requests.push(demand(at as u32, share, roll(9), roll(20))),
                 1 if !requests.is_empty() => {
                     let request = requests[roll(requests.len() as u64) as usize];
-                    let account = parent.grant(&request, CAP).expect("it fits");
+                    let account = parent.grant(&request, CAP, NOW_NS).expect("it fits");
                     grants.push((request.child as usize, account.granted));
                 }
                 2 if !grants.is_empty() => {

@@ -125,6 +125,12 @@ impl Leases {
         !self.shares.contains_key(lease) && !self.shares.tenants().admits(lease.tenant, Table::Leases.capacity())
     }
 
+    /// Like [`Self::is_full_for_share`], but for a limit in shadow or soft mode. Its overdrawn leases cannot
+    /// be closed while their parent is full or lost, so they must leave room for those of enforced limits.
+    pub(super) fn is_full_for_overdraft(&self, lease: &LeaseKey) -> bool {
+        !self.shares.contains_key(lease) && !self.shares.tenants().admits(lease.tenant, Table::Leases.capacity() / 2)
+    }
+
     /// Spends `cost` units for an allowed action, even if the lease has too few.
     ///
     /// If the lease has expired, its granted, returned and spent totals are reset. The expired
@@ -138,7 +144,7 @@ impl Leases {
             let used = meter.units(share.total_used(meter, now_ns));
             share.counters = CountersV1::default();
             share.until_ns = 0;
-            share.parent_usage = ParentUsage { used, spent: 0, at_ns: now_ns };
+            share.parent_usage = ParentUsage { used, at_ns: now_ns, ..ParentUsage::default() };
         }
         share.overdraw(meter, cost, now_ns);
     }
@@ -159,6 +165,9 @@ impl Meter {
         let debt_after = share.debt(now_ns).saturating_add(cost - balance);
         if debt_after <= self.cap() && !share.is_parent_exhausted(claim.is_critical, now_ns) {
             return CapacityCheck::Overdraft;
+        }
+        if share.is_parent_full {
+            return CapacityCheck::NoCounter;
         }
         self.refusal_result(share.exhausted_until(claim.is_critical), now_ns)
     }

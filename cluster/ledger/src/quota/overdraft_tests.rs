@@ -35,7 +35,7 @@ fn grant_of(lifetime_ns: (u64, u64), granted: u64, wait_ns: u64, is_critical: bo
         pinned_ns,
         used,
         reported,
-        headroom: 0,
+        ..LeaseGrantV1::default()
     }
 }
 
@@ -104,7 +104,7 @@ fn debt_is_limited_to_one_cap_only_for_refilling_limits() {
     let mut leases = Leases::default();
     (0..3).for_each(|_| leases.overdraw(LEASE, LIFETIME, 8, NOW_NS));
     assert_eq!(leases.share(&LEASE).debt(u64::MAX - 1), 24);
-    leases.refund_unused(&LEASE, 20);
+    leases.refund_unused(&LEASE, LIFETIME, 20);
     assert_eq!(leases.share(&LEASE).debt(NOW_NS), 4);
     leases.overdraw(LEASE, LIFETIME, u64::MAX, NOW_NS);
     assert_eq!(leases.share(&LEASE).counters.spent, u64::MAX);

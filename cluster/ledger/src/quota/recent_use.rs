@@ -12,8 +12,8 @@
 //!   unavailable. The margin is a small fraction of the cap, so that the margins of many partitions
 //!   do not exhaust the limit.
 //!
-//! The target is 0 for a counter that was used only once. Per-user and per-session limits have many
-//! such counters, and leasing units for them in advance would waste both units and lease requests.
+//! The target is 0 for a counter that was used only once, so its lease is not renewed. If the limit has
+//! many counters, such as one for each user, the first grant instead covers a short conversation.
 
 use super::bucket::Meter;
 
@@ -33,6 +33,19 @@ const MARGIN_HORIZONS: u64 = 4;
 const MARGIN_ACTIONS: u64 = 16;
 /// A lease's safety margin is at most the limit's cap divided by this value.
 const MARGINS_PER_CAP: u64 = 64;
+/// The first grant for one of many counters covers this many actions like the first.
+const FIRST_GRANT_ACTIONS: u64 = 32;
+/// The first grant for one of many counters exceeds the need by at most the cap divided by this value.
+const FIRST_GRANTS_PER_CAP: u64 = 16;
+
+/// Returns the units to request in advance for one of a limit's many counters, whose action needs `cost`.
+pub(crate) fn first_grant_size(meter: Meter, cost: u64) -> u64 {
+    // The unspent units of a refilling limit would expire before the user's next action.
+    if meter.is_refilling() {
+        return 0;
+    }
+    cost.saturating_mul(FIRST_GRANT_ACTIONS).min(meter.cap() / FIRST_GRANTS_PER_CAP)
+}
 
 /// The units that a partition's actions have recently requested from one lease.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]

@@ -111,7 +111,7 @@ impl LeaseModel {
             pinned_ns: request.pinned_ns,
             used: 0,
             reported: 0,
-            headroom: 0,
+            ..LeaseGrantV1::default()
         };
         self.grants.push((request.child as usize, grant));
     }

@@ -23,6 +23,9 @@ use crate::command::{BillingV1, CostV1, RequestKey, Requester};
 use crate::quota::check::ReservedUnits;
 use crate::share::{Counts, FairMap, TenantOwned, TenantShares};
 
+/// Reserved units, by limit number, counter key and the counter's agent. Two agents can use the same session id.
+pub type ReservedByCounter = BTreeMap<(LimitNumber, KeyedId, KeyedId), u64>;
+
 /// A placeholder MAC for expired reservations. The deduplication table normally stores the MAC of
 /// the settlement, but an expired reservation has no settlement. The probability that a real MAC
 /// equals this value is 1 in 2^64.
@@ -145,10 +148,8 @@ impl Reservations {
         self.entries.iter()
     }
 
-    /// Returns the total units that live reservations have set aside in each counter. A counter is
-    /// identified by its limit number and by the id of what it counts, such as an agent or a
-    /// session.
-    pub fn reserved_by_counter(&self) -> BTreeMap<(LimitNumber, KeyedId), u64> {
+    /// Returns the total units that live reservations have set aside in each counter.
+    pub fn reserved_by_counter(&self) -> ReservedByCounter {
         let mut totals = BTreeMap::new();
         for reserved in self
             .entries
@@ -156,7 +157,7 @@ impl Reservations {
             .filter(|reservation| !reservation.is_overdue)
             .flat_map(|reservation| &reservation.reserved_units)
         {
-            let sum: &mut u64 = totals.entry((reserved.key.limit, reserved.key.key)).or_default();
+            let sum: &mut u64 = totals.entry((reserved.key.limit, reserved.key.key, reserved.key.agent)).or_default();
             *sum = sum.saturating_add(reserved.amount);
         }
         totals

@@ -41,6 +41,11 @@ impl Limit {
         }
     }
 
+    /// Returns the limit's kind and cap, without the cost of finding a calendar budget's window.
+    pub(crate) fn meter_without_window(&self) -> Meter {
+        self.meter
+    }
+
     /// Returns a meter for the part of the limit that an action may use. A critical action may use
     /// the full cap, and other actions may use the cap minus the reserve for critical actions.
     pub fn usable_meter(&self, is_critical: bool, now_ns: u64) -> Meter {

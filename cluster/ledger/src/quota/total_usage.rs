@@ -9,11 +9,13 @@
 //!
 //! This module only reports usage. It must not grant, refuse or charge anything.
 
+use nethical_protocol::control::Placement;
 use nethical_protocol::ids::{KeyedId, LimitNumber};
 
 use super::bucket::{Bucket, Meter};
 use super::lease::{LeaseShare, ParentUsage};
 use super::refill::{counter_of, used_or_leased};
+use super::reservation::ReservedByCounter;
 use super::table::Limit;
 use super::{BucketKey, LimitSubject, Quota};
 use crate::command::{CountersV1, LeaseKey};
@@ -30,7 +32,7 @@ pub struct LimitUsageV1 {
     /// Identifies what the counter counts, such as one agent or one session. See
     /// [`LimitSubject::key_for`].
     pub key: KeyedId,
-    /// The agent, if the limit's key includes the agent. Otherwise `KeyedId::NONE`.
+    /// The agent, if the limit's key includes the agent or the session. Otherwise `KeyedId::NONE`.
     pub agent: KeyedId,
     /// The limit's burst or cap, minus the reserve for critical actions.
     pub cap: u64,
@@ -78,7 +80,7 @@ impl LeaseShare {
     /// Returns the total usage of all partitions, in the meter's scale. This is the parent's latest
     /// report plus this partition's spending since then.
     pub fn total_used(&self, meter: Meter, now_ns: u64) -> u128 {
-        let ParentUsage { used, spent: reported, at_ns } = self.parent_usage;
+        let ParentUsage { used, spent: reported, at_ns, .. } = self.parent_usage;
         let counters = self.counters;
         let spent_at_ns = counters.spent_at_ns.max(at_ns);
         match meter {
@@ -113,7 +115,8 @@ impl Quota {
     pub(super) fn reported_usage(&self, meter: Meter, lease: &LeaseKey, now_ns: u64) -> u128 {
         let accounts = || self.leases.accounts_of(lease, meter.is_refilling()).map(|(_, account)| account);
         if !meter.is_refilling() {
-            return accounts().map(|account| u128::from(account.used)).sum();
+            let closed = self.closed_spending(lease, now_ns).unwrap_or(0);
+            return u128::from(closed) + accounts().map(|account| u128::from(account.used)).sum::<u128>();
         }
 
         // Leased units count as used only if the child is known to spend them.
@@ -132,47 +135,70 @@ impl Quota {
         let limit = self.limits.get_version(lease.limit, lease.created_rev).filter(|limit| limit.is_leased)?;
         let meter = limit.meter(now_ns);
 
+        let (used, unknown) = if meter.is_refilling() {
+            self.refilling_usage(meter, lease, reported, now_ns)
+        } else {
+            self.non_refilling_usage(lease, reported, now_ns)
+        };
+        Some(TotalUsageV1 {
+            used: meter.units(used),
+            unknown,
+            headroom: self.lease_headroom(lease, now_ns),
+            reset_ns: meter.time_until_unused_ns(used, now_ns),
+        })
+    }
+
+    /// Returns the usage of a non-refilling limit, and the idle units of the children that did not report.
+    fn non_refilling_usage(&self, lease: &LeaseKey, reported: &[(u32, CountersV1)], now_ns: u64) -> (u128, u64) {
+        let mut used = i128::from(self.closed_spending(lease, now_ns).unwrap_or(0));
+        for (child, counters) in reported {
+            used += self.leases.unmerged_spending(lease, *child, counters);
+        }
+
+        let mut unknown = 0u64;
+        for (child, account) in self.leases.accounts_of(lease, false) {
+            if reported.iter().all(|(reporter, _)| *reporter != child) {
+                used += i128::from(account.used);
+                unknown = unknown.saturating_add(account.idle());
+            }
+        }
+        (u128::try_from(used).unwrap_or(0), unknown)
+    }
+
+    /// Like [`Quota::non_refilling_usage`], but for a refilling limit. The usage is in the meter's scale.
+    fn refilling_usage(
+        &self,
+        meter: Meter,
+        lease: &LeaseKey,
+        reported: &[(u32, CountersV1)],
+        now_ns: u64,
+    ) -> (u128, u64) {
         // The reports are applied to a copy of the lease's accounts and counter.
         let mut scratch = Self::default();
-        let last_key = if meter.is_refilling() { LeaseKey { window_ns: u64::MAX, ..*lease } } else { *lease };
+        let last_key = LeaseKey { window_ns: u64::MAX, ..*lease };
         let accounts = self.leases.accounts.range((*lease, 0)..=(last_key, u32::MAX));
         scratch.leases.accounts = accounts.map(|(account_key, account)| (*account_key, *account)).collect();
         let counter = counter_of(lease);
         if let Some(bucket) = self.buckets.get(&counter) {
             scratch.buckets.insert(counter, bucket.clone());
         }
+        // The debt of a lifetime that has no account cannot be recorded.
         let mut unrecorded = 0u64;
         for (child, counters) in reported {
-            unrecorded = unrecorded.saturating_add(scratch.apply_report(meter, lease, *child, *counters, now_ns));
+            scratch.advance_parent_counter(meter, lease, Some((*child, *counters)), now_ns);
+            let lifetime_key = LeaseKey { window_ns: counters.lifetime_start_ns, ..*lease };
+            if !scratch.leases.accounts.contains_key(&(lifetime_key, *child)) {
+                unrecorded = unrecorded.saturating_add(counters.debt());
+            }
         }
 
-        let used = scratch.reported_usage(meter, lease, now_ns).saturating_add(meter.scaled(unrecorded));
-        let is_unreported = |child: u32| reported.iter().all(|(reporter, _)| *reporter != child);
-        let unreported =
-            scratch.leases.accounts_of(lease, meter.is_refilling()).filter(|(child, _)| is_unreported(*child));
-        let unknown = unreported.fold(0u64, |sum, (_, account)| sum.saturating_add(account.idle()));
-        let headroom = self.lease_headroom(lease, now_ns);
-        Some(TotalUsageV1 {
-            used: meter.units(used),
-            unknown,
-            headroom,
-            reset_ns: meter.time_until_unused_ns(used, now_ns),
-        })
-    }
-
-    /// Records a child's report. If the parent has no account for the child's lease, returns the
-    /// spent units that could not be recorded. Otherwise returns 0.
-    fn apply_report(&mut self, meter: Meter, lease: &LeaseKey, child: u32, reported: CountersV1, now_ns: u64) -> u64 {
-        if meter.is_refilling() {
-            self.advance_parent_counter(meter, lease, Some((child, reported)), now_ns);
-            let lifetime_key = LeaseKey { window_ns: reported.lifetime_start_ns, ..*lease };
-            return if self.leases.accounts.contains_key(&(lifetime_key, child)) { 0 } else { reported.debt() };
+        let mut unknown = 0u64;
+        for (child, account) in scratch.leases.accounts_of(lease, true) {
+            if reported.iter().all(|(reporter, _)| *reporter != child) {
+                unknown = unknown.saturating_add(account.idle());
+            }
         }
-        match self.leases.accounts.get_mut(&(*lease, child)) {
-            Some(account) => account.apply_report(&reported),
-            None => return reported.spent,
-        }
-        0
+        (scratch.reported_usage(meter, lease, now_ns).saturating_add(meter.scaled(unrecorded)), unknown)
     }
 
     /// Returns the usage of every limit that can apply to the actions described by `subject`,
@@ -198,22 +224,6 @@ impl Quota {
         )
     }
 
-    /// Returns the selected counters that have nonzero usage in this partition, in no particular
-    /// order. A tenant's counters of cluster-wide limits are omitted. This scans all counters of
-    /// the partition.
-    pub fn counters(&self, is_selected: impl Fn(&BucketKey) -> bool, now_ns: u64) -> Vec<LimitUsageV1> {
-        // The flag is set for keys that come from a lease. A shared limit is listed only through
-        // its lease, because its counter is the parent's.
-        let bucket_keys = self.buckets.keys().map(|key| (*key, false));
-        let keys = bucket_keys.chain(self.leases.shares.keys().map(|lease| (counter_of(lease), true)));
-        let usages = keys.filter(|(key, _)| is_selected(key)).filter_map(|(key, is_leased)| {
-            let limit = self.limits.get_version(key.limit, key.created_rev);
-            let limit = limit.filter(|limit| limit.is_leased == is_leased && limit.definition.tenant == key.tenant)?;
-            Some(self.usage_of_counter(limit, key, false, now_ns))
-        });
-        usages.filter(|counter| counter.used > 0).collect()
-    }
-
     /// Returns the usage of one counter, as far as this partition knows it. The caller fills in
     /// `reserved`.
     fn usage_of_counter(&self, limit: &Limit, key: BucketKey, is_critical: bool, now_ns: u64) -> LimitUsageV1 {
@@ -231,6 +241,77 @@ impl Quota {
         let headroom = self.headroom(limit, key, now_ns);
         let BucketKey { limit, key, agent, .. } = key;
         LimitUsageV1 { limit, key, agent, cap, used: meter.units(used), reserved: 0, headroom, reset_ns, lease }
+    }
+}
+
+/// The counters of some limits in one partition at one point in time.
+#[derive(Debug)]
+pub struct CounterSnapshot {
+    /// Contains only the selected limits, so that the counters of all other limits are skipped.
+    quota: Quota,
+    reserved: ReservedByCounter,
+    now_ns: u64,
+}
+
+impl CounterSnapshot {
+    pub(crate) fn new(
+        source: &Quota,
+        is_selected: impl Fn(&Limit) -> bool,
+        reserved: ReservedByCounter,
+        now_ns: u64,
+    ) -> Self {
+        let mut quota = Quota {
+            buckets: source.buckets.clone(),
+            leases: source.leases.clone(),
+            denials: source.denials.clone(),
+            ..Quota::default()
+        };
+        for limit in source.limits.iter().filter(|limit| is_selected(limit)) {
+            let placement = if limit.is_leased { Placement::Spread } else { Placement::Single };
+            quota.limits.restore(limit.definition.clone(), limit.created_rev, limit.changed_rev, placement);
+        }
+        Self { quota, reserved, now_ns }
+    }
+
+    /// Iterates over the selected counters that have nonzero usage, in no particular order. A shared
+    /// counter appears twice if this partition is both its parent and a child.
+    pub fn iter(&self, is_selected: impl Fn(&Limit, &BucketKey) -> bool) -> impl Iterator<Item = LimitUsageV1> {
+        self.select(move |limit, key, _| is_selected(limit, key))
+    }
+
+    /// Like [`CounterSnapshot::iter`], but quickly skips most counters that are less than half used.
+    pub fn iter_half_used(&self) -> impl Iterator<Item = LimitUsageV1> {
+        self.select(|limit, _, bucket| match bucket {
+            Some(Bucket::Budget { spent, .. } | Bucket::Lifetime { spent }) => {
+                *spent >= limit.meter_without_window().minus_reserve(limit.critical_reserve(false)).cap() / 2
+            }
+            _ => true,
+        })
+    }
+
+    /// Calls `is_selected` for each counter with its bucket, and for each lease without one.
+    fn select(
+        &self,
+        is_selected: impl Fn(&Limit, &BucketKey, Option<&Bucket>) -> bool,
+    ) -> impl Iterator<Item = LimitUsageV1> {
+        let Self { quota, reserved, now_ns } = self;
+        let counters = quota.buckets.iter().map(|(key, bucket)| (*key, Some(bucket)));
+        let leases = quota.leases.shares.keys().map(|lease| (counter_of(lease), None));
+        counters.chain(leases).filter_map(move |(key, bucket)| {
+            let limit = quota.limits.get_version(key.limit, key.created_rev)?;
+            if !is_selected(limit, &key, bucket) {
+                return None;
+            }
+            let mut usage = quota.usage_of_counter(limit, key, false, *now_ns);
+            if bucket.is_some()
+                && let Some(lease) = &usage.lease
+            {
+                let meter = limit.meter(*now_ns);
+                usage.used = usage.used.max(meter.units(quota.reported_usage(meter, lease, *now_ns)));
+            }
+            usage.reserved = reserved.get(&(usage.limit, usage.key, usage.agent)).copied().unwrap_or(0);
+            (usage.used > 0).then_some(usage)
+        })
     }
 }
 

@@ -1,6 +1,8 @@
 //! Tests that compare the reported total usage of shared limits with the children's actual
 //! spending.
 
+use std::collections::BTreeMap;
+
 use nethical_protocol::control::{KeyPart, LimitKind, LimitUpdate, Placement};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber, Slot};
 
@@ -47,7 +49,7 @@ fn demand(quota: &mut Quota, lease: LeaseKey, child: u32, now_ns: u64) -> Counte
     let meter = quota.limits.get(lease.limit).expect("a limit").meter(now_ns);
     let granted = match meter.is_refilling() {
         true => quota.grant_refilling(meter, &request, now_ns),
-        false => quota.leases.grant(&request, meter.cap()),
+        false => quota.leases.grant(&request, meter.cap(), now_ns),
     };
     let granted = granted.expect("it fits");
     assert!(granted.granted > 1, "a lease is larger than the immediate need");
@@ -121,7 +123,8 @@ fn one_scan_returns_the_wanted_counters_of_all_tenants() {
         quota.commit(quota_check, true);
     }
 
-    let counters = quota.counters(|key| key.limit != LimitNumber(2), SECOND_NS);
-    let used: Vec<_> = counters.iter().map(|counter| (counter.limit.0, counter.used)).collect();
+    let counters =
+        CounterSnapshot::new(&quota, |limit| limit.definition.number != LimitNumber(2), BTreeMap::new(), SECOND_NS);
+    let used: Vec<_> = counters.iter(|_, _| true).map(|counter| (counter.limit.0, counter.used)).collect();
     assert_eq!(used, [(1, 1), (3, 3)]);
 }

@@ -353,4 +353,4 @@ fn the_digest_of_a_known_history_is_pinned() {
     assert_eq!(hex::encode(bench.ledger.digest()), PINNED_DIGEST);
 }
 
-const PINNED_DIGEST: &str = "d6e733805822fee7b4128f8ef4ff287bb0bfd1b0c3104eaf247c9de6aa7322e0";
+const PINNED_DIGEST: &str = "f922713c7fa4c4535d1dff2b69a9b7936e764852341eef26e704b0be01e284eb";

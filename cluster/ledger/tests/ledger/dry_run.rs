@@ -22,7 +22,7 @@ pub fn ready(placement: Placement) -> Bench {
 /// tests, the same partition both grants and spends the lease.
 pub fn fetch(bench: &mut Bench, lease_request: LeaseDemandV1) {
     let LeaseDemandV1 { lease, is_critical, pinned_units, pinned_ns, counters, .. } = lease_request;
-    let OutcomeV1::LeaseGranted { lifetime_ns, granted, wait_ns, used, .. } =
+    let OutcomeV1::LeaseGranted { lifetime_ns, granted, wait_ns, used, closed, .. } =
         bench.apply(HeaderV1::GrantLease(lease_request)).outcome
     else {
         return;
@@ -40,7 +40,8 @@ pub fn fetch(bench: &mut Bench, lease_request: LeaseDemandV1) {
         pinned_ns,
         used,
         reported,
-        headroom: 0,
+        closed,
+        ..LeaseGrantV1::default()
     };
     bench.apply(HeaderV1::AcceptLease(grant));
 }

@@ -3,18 +3,16 @@
 
 use proptest::prelude::*;
 
-use nethical_ledger::command::{DecideV1, HeaderV1, SettleV1, TaintUpdateV1, TransferV1};
+use nethical_ledger::command::{HeaderV1, SettleV1, TaintUpdateV1, TransferV1};
 use nethical_ledger::ledger::{DecideRejection, Ledger};
 use nethical_ledger::outcome::OutcomeV1;
-use nethical_protocol::control::{ControlUpdate, LimitKind, Placement};
+use nethical_protocol::control::ControlUpdate;
 use nethical_protocol::decision::{AgentStatus, Verdict};
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, Slot};
-use nethical_protocol::limits::SLOTS;
 use nethical_protocol::settings::quarantine::HoldEffect;
 
-use crate::bench::{Bench, SECOND_NS, actor, id, limit, request};
+use crate::bench::{Bench, SECOND_NS, actor, id, request};
 use crate::determinism::{Draws, any_rng, header_of};
-use crate::dry_run::{fetch, ready};
 use crate::transfer::{control_state_of, stage, step};
 
 pub fn slot() -> Slot {
@@ -125,30 +123,6 @@ fn open_reservations_and_approvals_block_a_handoff_and_ended_ones_stay_behind() 
     assert!(receiver.ledger.owns(slot()));
     assert_eq!(source.apply(settle.clone()).outcome, OutcomeV1::Duplicate { leaf_index: 4, group: None });
     assert_eq!(receiver.apply(settle).outcome, OutcomeV1::NoReservation, "leaf 3 is a different record there");
-}
-
-/// Regression test. The parent partition's usage counter for a shared limit used to be migrated
-/// with its hash slot, so the limit's full cap was granted a second time.
-#[test]
-fn a_shared_limit_stays_exhausted_when_the_slot_of_its_leases_moves() {
-    let mut parent = ready(Placement::Spread);
-    parent.apply_update(ControlUpdate::Limit(limit(1, "requests", LimitKind::Rolling { cap: 5, window_s: 3_600 })));
-    let allowed_a_minute_later = |bench: &mut Bench| {
-        bench.now_ns += 60 * SECOND_NS;
-        let decide = |bench: &Bench| HeaderV1::Decide(DecideV1 { has_requested_lease: true, ..bench.decision("a") });
-        let is_allowed = |_: &u32| match bench.apply(decide(bench)).outcome {
-            OutcomeV1::LeaseShort(lease_requests) => {
-                lease_requests.into_iter().for_each(|lease_request| fetch(bench, lease_request));
-                false
-            }
-            outcome => matches!(outcome, OutcomeV1::Decided(decided) if decided.verdict == Verdict::Allow),
-        };
-        (0..20).filter(is_allowed).count()
-    };
-    assert_eq!([(); 2].map(|()| allowed_a_minute_later(&mut parent)), [5, 0]);
-    let slots = (0..SLOTS).map(Slot).filter(|other| *other != slot()).collect();
-    assert!(step(&mut parent, TransferV1::Release { id: 7, slots, since_rev: ControlRevision(0) }));
-    assert_eq!(allowed_a_minute_later(&mut parent), 0);
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod approve;
 mod automatic;
 mod bench;
 mod budget_state;
+mod closed_leases;
 mod determinism;
 mod dry_run;
 mod handoff;

@@ -141,7 +141,7 @@ impl Script {
         let until_ns = since_start(count("until")?);
         let spent = count("spent")?;
         let spent_at_ns = since_start(count("at")?);
-        let counters = CountersV1 { lifetime_start_ns, granted, returned, spent, spent_at_ns };
+        let counters = CountersV1 { lifetime_start_ns, granted, returned, spent, spent_at_ns, ..CountersV1::default() };
         let lifetime_ns = if window == 0 { (lifetime_start_ns, until_ns) } else { (0, u64::MAX) };
         let is_refused = count("refused")? > 0;
         let wait_ns = count("wait")?;
@@ -151,6 +151,15 @@ impl Script {
         let lease = LeaseKey { slot, limit: number, created_rev, key, tenant, window_ns };
         Ok(self.apply(match name {
             "grant" => {
+                // Scripts do not name the lifetime of a non-refilling limit. A child that has received
+                // a grant reports the one that the parent opened.
+                let opened_ns = self
+                    .bench
+                    .ledger
+                    .granted_lifetime(&lease, child)
+                    .filter(|_| granted > 0)
+                    .map(|lifetime| lifetime.start_ns);
+                let counters = CountersV1 { lifetime_start_ns: opened_ns.unwrap_or(lifetime_start_ns), ..counters };
                 let waiting_units = count("waiting")?.max(needed_units);
                 let pinned_units = count("pinned")?;
                 let pinned_ns = 0;
@@ -186,7 +195,7 @@ impl Script {
                     pinned_ns,
                     used,
                     reported,
-                    headroom: 0,
+                    ..LeaseGrantV1::default()
                 })
             }
             _ => HeaderV1::ReturnLease(lease),

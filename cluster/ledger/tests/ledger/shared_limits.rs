@@ -28,7 +28,7 @@ const MS: u64 = 1_000_000;
 /// Maximum delay of a message, in milliseconds.
 const LATENCY_MS_MAX: u64 = 60;
 
-fn ready(group: u32, placement: Placement, limits: &[LimitUpdate]) -> Bench {
+pub fn ready(group: u32, placement: Placement, limits: &[LimitUpdate]) -> Bench {
     let mut bench = Bench::empty(Ledger::new(group));
     bench.apply_update(ControlUpdate::Tenant(TenantUpdate::new(id("t"), placement)));
     bench.apply_update(ControlUpdate::Policy { digest: [1; 32] });
@@ -144,7 +144,7 @@ impl Cluster {
         }
     }
 
-    fn granted(&mut self, lease_request: LeaseDemandV1, now_ns: u64) -> (LeaseGrantV1, u64, Vec<u32>) {
+    fn granted(&mut self, lease_request: LeaseDemandV1, now_ns: u64) -> (LeaseGrantV1, Vec<u32>) {
         self.parent.now_ns = now_ns;
         let LeaseDemandV1 {
             lease,
@@ -155,7 +155,7 @@ impl Cluster {
             ..
         } = lease_request;
         match self.parent.apply(HeaderV1::GrantLease(lease_request)).outcome {
-            OutcomeV1::LeaseGranted { lifetime_ns, granted, freed, wait_ns, other_children, used } => {
+            OutcomeV1::LeaseGranted { lifetime_ns, granted, wait_ns, other_children, used, .. } => {
                 let is_refused = false;
                 let grant = LeaseGrantV1 {
                     lease,
@@ -168,9 +168,9 @@ impl Cluster {
                     pinned_ns,
                     used,
                     reported,
-                    headroom: 0,
+                    ..LeaseGrantV1::default()
                 };
-                (grant, freed, other_children)
+                (grant, other_children)
             }
             other => panic!("{other:?}"),
         }
@@ -187,11 +187,11 @@ impl Cluster {
                 0
             })
         };
-        let (first, _, others) = self.granted(*lease_request, now_ns);
+        let (first, others) = self.granted(*lease_request, now_ns);
         if given(&first) >= lease_request.waiting_units {
             return first;
         }
-        let mut freed = 0;
+        let has_recalls = !others.is_empty();
         for other in others.into_iter().map(|group| group as usize - 3).filter(|other| *other != child) {
             self.children[other].now_ns = self.children[other].now_ns.max(now_ns);
             self.children[other].apply(HeaderV1::ReturnLease(lease_request.lease));
@@ -206,10 +206,10 @@ impl Cluster {
                 immediate_units: 0,
                 ..*lease_request
             };
-            freed += self.granted(noted, now_ns).1;
+            self.granted(noted, now_ns);
         }
         let mut last = first;
-        if freed > 0 {
+        if has_recalls {
             let had = given(&first);
             let known = if first.lifetime_ns.0 == lease_request.counters.lifetime_start_ns {
                 lease_request.counters

@@ -41,13 +41,13 @@ pub fn show(applied: &Applied) -> String {
         OutcomeV1::LeaseGranted {
             lifetime_ns: (lifetime_start_ns, until_ns),
             granted,
-            freed,
             wait_ns,
             other_children,
             used,
+            closed: _,
         } => {
-            let life = match lifetime_start_ns {
-                0 => String::new(),
+            let life = match (lifetime_start_ns, until_ns) {
+                (0, _) | (_, &u64::MAX) => String::new(),
                 _ => format!(
                     " life={}s..{}s",
                     (lifetime_start_ns - START_NS) / SECOND_NS,
@@ -55,8 +55,10 @@ pub fn show(applied: &Applied) -> String {
                 ),
             };
             let wait_ms = wait_ns / 1_000_000;
-            format!("granted={granted}{life} freed={freed} wait={wait_ms}ms others={other_children:?} used={used}")
+            format!("granted={granted}{life} wait={wait_ms}ms others={other_children:?} used={used}")
         }
+        OutcomeV1::LeaseTableFull => "lease table full".to_owned(),
+        OutcomeV1::LeasesClosed(lifetimes) => format!("{} leases closed", lifetimes.len()),
         OutcomeV1::LeaseChanged(reported) => counters(reported),
         OutcomeV1::Settled(outcome) => settled(outcome),
         OutcomeV1::Charged(limits) => charged("charged", limits),
@@ -103,7 +105,7 @@ fn decision(decided: &DecidedV1) -> String {
 
 /// Formats the counters of a lease, with times in seconds since the start of the script.
 fn counters(reported: &CountersV1) -> String {
-    let CountersV1 { lifetime_start_ns, granted, returned, spent, spent_at_ns } = *reported;
+    let CountersV1 { lifetime_start_ns, granted, returned, spent, spent_at_ns, .. } = *reported;
     let life = match lifetime_start_ns {
         0 => String::new(),
         _ => format!("life={}s ", (lifetime_start_ns - START_NS) / SECOND_NS),

@@ -116,7 +116,7 @@ fn is_rejected(bench: &mut Bench, table: Table, number: usize) -> bool {
             pinned_ns: 0,
             used: 0,
             reported: 0,
-            headroom: 0,
+            ..LeaseGrantV1::default()
         };
         bench.apply(HeaderV1::AcceptLease(grant));
         outcome = bench.apply(growth(bench, table, number)).outcome;

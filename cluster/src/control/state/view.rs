@@ -334,7 +334,7 @@ impl ControlView {
     /// Returns `true` if actions in several partitions count against the limit.
     pub fn is_shared(&self, spec: &LimitSpec) -> bool {
         let placement = self.tenant(&spec.tenant).and_then(|tenant| tenant.spec.placement).unwrap_or_default();
-        placement == Placement::Spread && spec.agent.is_empty() && !spec.key.contains(&KeyPart::Agent)
+        placement == Placement::Spread && spec.agent.is_empty() && !KeyPart::selects_one_agent(&spec.key)
     }
 
     /// Returns `true` if a concurrency limit may apply to the tenant's actions.

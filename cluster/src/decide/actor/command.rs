@@ -44,6 +44,7 @@ use crate::decide::actor::costs::{CostContext, costs_and_billing};
 use crate::decide::actor::digests::{approval_digest, match_details_digest, request_key};
 use crate::decide::actor::encryption::{BodyEncryptor, EncryptedBody};
 use crate::decide::actor::leader_state::LeaderState;
+use crate::decide::actor::lease_requests::LeaseAttempt;
 use crate::decide::actor::redact::{self, StorageOptions};
 use crate::decide::actor::request::ActionRequest;
 use crate::decide::actor::targets;
@@ -111,7 +112,7 @@ impl CommandBuilder {
             self.encryptor.encrypt(leader_state, &decide.actor, person, &plaintext)?;
         decide.body_commitment = commitment;
         decide.encryption = Some(encryption);
-        decide.has_requested_lease = request.has_requested_lease;
+        decide.has_requested_lease = request.lease_attempt == LeaseAttempt::AfterShortfall;
         Ok(BuiltCommand { command: CommandV1 { header: HeaderV1::Decide(decide), body: bytes }, match_details })
     }
 

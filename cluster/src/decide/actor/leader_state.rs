@@ -31,7 +31,7 @@ use crate::decide::LeaderContext;
 use crate::decide::actor::agents::{ActiveAgent, AgentName, is_alive};
 use crate::decide::actor::digests::request_key;
 use crate::decide::actor::dry_runs::DryRuns;
-use crate::decide::actor::lease_requests::LeaseRequests;
+use crate::decide::actor::lease_requests::{LeaseAttempt, LeaseRequests};
 use crate::decide::actor::permits::{PendingActions, QueuePermits};
 use crate::decide::actor::repeated_denials::RepeatCounts;
 use crate::decide::actor::request::{ActionRequest, ActorReply, Envelope};
@@ -219,14 +219,14 @@ impl LeaderState {
     }
 
     /// Submits an action to its agent's actor. A session's actions are evaluated in the order in which
-    /// they are submitted. Set `has_requested_lease` when resubmitting an action after requesting
-    /// larger leases, and pass its earlier `scan`.
+    /// they are submitted. When resubmitting an action after requesting leases, pass its
+    /// `lease_attempt` and its earlier `scan`.
     pub fn submit(
         self: &Arc<Self>,
         tenant: Arc<Tenant>,
         action: Arc<Action>,
         deadline: Duration,
-        has_requested_lease: bool,
+        lease_attempt: LeaseAttempt,
         scan: Option<Arc<ExternalScan>>,
     ) -> Result<oneshot::Receiver<ActorReply>, Problem> {
         let now = self.now();
@@ -259,7 +259,7 @@ impl LeaderState {
             tenant,
             deadline,
             expires_at: deadline,
-            has_requested_lease,
+            lease_attempt,
             stale_retries: 0,
             pending_scan,
             scan,

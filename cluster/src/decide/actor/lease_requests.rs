@@ -20,14 +20,34 @@ const EXHAUSTED_TTL: Duration = Duration::from_millis(500);
 /// Maximum number of leases that are cached as exhausted.
 const EXHAUSTED_LEASES_MAX: usize = 4_096;
 
-/// The parent partition's response to a lease request, already recorded in this partition's log.
+/// The parent partition's response to a lease request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LeaseOutcome {
     Granted,
     Refused,
 }
 
-type LeaseResult = Option<Result<LeaseOutcome, Problem>>;
+/// How far the parent's response has got in this partition's log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LeaseStage {
+    /// It is queued, so the tenant's later commands are applied after it, if it is applied at all.
+    Proposed,
+    /// It has been applied, or the request has failed.
+    Committed,
+}
+
+/// The lease requests that have been made for an action so far.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LeaseAttempt {
+    /// No lease has been requested.
+    None,
+    /// Leases were requested before the action was proposed, so the ledger has not seen it.
+    BeforeProposal,
+    /// The ledger has returned the action because its leases were too small.
+    AfterShortfall,
+}
+
+type LeaseResult = Option<(LeaseStage, Result<LeaseOutcome, Problem>)>;
 
 /// A lease request that has not been sent yet. Every action that needs the lease joins this request
 /// and receives its response.

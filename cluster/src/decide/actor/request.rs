@@ -13,6 +13,7 @@ use nethical_protocol::error::{Code, Problem};
 
 use crate::control::state::view::Tenant;
 use crate::decide::actor::Message;
+use crate::decide::actor::lease_requests::LeaseAttempt;
 use crate::decide::actor::permits::{AgentPermit, QueuePermit, session_name};
 use crate::decide::actor::scan::PendingScan;
 use crate::decide::apply::AppliedEntry;
@@ -38,6 +39,8 @@ pub enum ActorReply {
 pub struct ReturnedAction {
     /// The leases to request.
     pub demands: Vec<LeaseDemandV1>,
+    /// The value to pass when the action is submitted again.
+    pub attempt: LeaseAttempt,
     /// The tenant that the agent belongs to.
     pub tenant: Arc<Tenant>,
     /// The action to submit again.
@@ -57,8 +60,8 @@ pub struct ActionRequest {
     /// Monotonic time at which the request is rejected if it is still waiting for an evaluation
     /// permit.
     pub expires_at: Duration,
-    /// Whether larger leases have already been requested for this action.
-    pub has_requested_lease: bool,
+    /// The lease requests that have already been made for this action.
+    pub lease_attempt: LeaseAttempt,
     /// Number of times that the action has been evaluated again because the state changed before
     /// its command was applied.
     pub stale_retries: u32,
@@ -97,10 +100,11 @@ impl ActionRequest {
     }
 
     /// Hands the action back to the caller, which must obtain larger leases before resubmitting it.
-    pub(crate) fn return_to_caller(self, demands: Vec<LeaseDemandV1>) {
+    pub(crate) fn return_to_caller(self, demands: Vec<LeaseDemandV1>, attempt: LeaseAttempt) {
         let Self { action, tenant, scan, reply, permits, .. } = self;
         drop(permits);
-        let _ = reply.send(ActorReply::LeaseShortfall(Box::new(ReturnedAction { demands, tenant, action, scan })));
+        let returned = ReturnedAction { demands, attempt, tenant, action, scan };
+        let _ = reply.send(ActorReply::LeaseShortfall(Box::new(returned)));
     }
 }
 

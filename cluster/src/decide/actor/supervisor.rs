@@ -140,7 +140,7 @@ mod tests {
             tenant,
             deadline: Duration::MAX,
             expires_at: Duration::MAX,
-            has_requested_lease: false,
+            lease_attempt: crate::decide::actor::lease_requests::LeaseAttempt::None,
             stale_retries: 0,
             pending_scan: None,
             scan: None,

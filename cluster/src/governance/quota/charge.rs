@@ -28,6 +28,7 @@ use crate::control::state::view::{ControlView, Tenant};
 use crate::decide::actor::command::actor_keys;
 use crate::decide::actor::encryption::BodyEncryptor;
 use crate::decide::actor::leader_state::LeaderState;
+use crate::decide::actor::lease_requests::LeaseStage;
 use crate::governance::quota::{Quota, lease};
 use crate::replicas::leaders::{call_owner, confirmed_local_leader, group_of_agent, local_leader};
 use crate::runtime::message::message;
@@ -204,6 +205,9 @@ impl ChargeRequestV1 {
             }
         }
 
+        let credit_requests = replica.machine.lock().ledger.credit_requests(&charge, quota.env.clock.wall_ns());
+        Box::pin(lease::fetch_all(&quota, &leader_state, credit_requests, LeaseStage::Committed)).await?;
+
         let body = self.encrypt_body(&leader_state, tenant, &mut charge).map_err(retry_if_temporary)?;
         // The ledger may forget the request id before it applies the command, and would then execute
         // an adjustment that failed its checks. It refuses one that has no amounts.
@@ -360,17 +364,17 @@ fn refusal_text(view: &ControlView, limit: &ChargedLimitV1) -> String {
 /// them.
 async fn cover_debts(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, charge: &ChargeV1) -> Result<(), Problem> {
     let first_requests = debt_requests(quota, leader_state, charge);
-    lease::fetch_all(quota, leader_state, first_requests.clone()).await?;
+    lease::fetch_all(quota, leader_state, first_requests.clone(), LeaseStage::Committed).await?;
 
-    // The debt of a rolling window is reported only for the lease's current lifetime, and the first
-    // response may have started a new one.
+    // Debts and credits are reported only for the lease's current lifetime, and the first response may
+    // have started a new one.
     let mut retry_requests = debt_requests(quota, leader_state, charge);
     retry_requests.retain(|new| {
         first_requests
             .iter()
             .any(|old| old.lease == new.lease && old.counters.lifetime_start_ns != new.counters.lifetime_start_ns)
     });
-    lease::fetch_all(quota, leader_state, retry_requests).await
+    lease::fetch_all(quota, leader_state, retry_requests, LeaseStage::Committed).await
 }
 
 fn debt_requests(quota: &Quota, leader_state: &LeaderState, charge: &ChargeV1) -> Vec<LeaseDemandV1> {

@@ -16,11 +16,12 @@ use itertools::Itertools;
 use nethical_audit::filter::Filter;
 use nethical_audit::leaf::LeafEvent;
 use nethical_audit_store::body::BodyV1;
+use nethical_env::block_in_place;
 use nethical_ledger::command::ActorKeys;
-use nethical_ledger::quota::LimitSubject;
 use nethical_ledger::quota::bucket::Meter;
 use nethical_ledger::quota::budget_state::budget_state;
 use nethical_ledger::quota::total_usage::LimitUsageV1;
+use nethical_ledger::quota::{BucketKey, LimitSubject};
 use nethical_protocol::action::Action;
 use nethical_protocol::api::{LimitUsage, UsageQuery};
 use nethical_protocol::control::{KeyPart, LimitSpec, LimitUpdate};
@@ -114,16 +115,29 @@ fn is_per_user(key: &[KeyPart]) -> bool {
 }
 
 /// Returns `true` if `counter` counts the actions of `user` under a per-user limit.
-fn counts_user(limit: &LimitUpdate, counter: &LimitUsageV1, user: KeyedId) -> bool {
+fn counts_user(limit: &LimitUpdate, counter: &BucketKey, user: KeyedId) -> bool {
     let actor = ActorKeys { slot: Slot(0), tenant: limit.tenant, agent: counter.agent };
     is_per_user(&limit.key) && LimitSubject { user, ..LimitSubject::for_agent(actor) }.key_for(limit) == counter.key
 }
 
 /// Returns at most `count` distinct counters per limit, in descending order of usage.
 fn most_used(counters: impl Iterator<Item = LimitUsageV1>, count: usize) -> Vec<LimitUsageV1> {
-    let mut distinct: Vec<LimitUsageV1> = counters.collect();
-    distinct.sort_by_key(|counter| (counter.limit, counter.key, Reverse(counter.used)));
-    distinct.dedup_by_key(|counter| (counter.limit, counter.key));
+    let mut kept = Vec::new();
+    let mut len_max = COUNTERS_MAX;
+    for counter in counters {
+        kept.push(counter);
+        // Discarding counters on the way keeps the memory small for a limit with a million of them.
+        if kept.len() >= len_max {
+            kept = keep_most_used(kept, count);
+            len_max = COUNTERS_MAX + 2 * kept.len();
+        }
+    }
+    keep_most_used(kept, count)
+}
+
+fn keep_most_used(mut distinct: Vec<LimitUsageV1>, count: usize) -> Vec<LimitUsageV1> {
+    distinct.sort_by_key(|counter| (counter.limit, counter.key, counter.agent, Reverse(counter.used)));
+    distinct.dedup_by_key(|counter| (counter.limit, counter.key, counter.agent));
     distinct.sort_by_key(|counter| (counter.limit, Reverse(counter.used)));
     distinct
         .chunk_by(|one, other| one.limit == other.limit)
@@ -233,19 +247,15 @@ impl CountersRequestV1 {
     /// this node is the partition's leader.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> CountersResponseV1 {
         let (replica, _) = confirmed_local_leader(&quota.replicas, self.group, RPC_TIMEOUT).await?;
-        let (counters, limits) = {
-            let machine = replica.machine.lock();
-            let counters = machine.ledger.counters(|key| key.tenant == self.tenant, quota.env.clock.wall_ns());
-            // The limits' definitions are needed only to filter by user.
-            let numbers = counters.iter().map(|counter| counter.limit).filter(|_| self.user.is_some()).dedup();
-            let limits: BTreeMap<_, _> =
-                numbers.filter_map(|number| Some((number, machine.ledger.limit(number)?.definition.clone()))).collect();
-            (counters, limits)
+        let now_ns = quota.env.clock.wall_ns();
+        let counters = replica.machine.lock().ledger.counters(|limit| limit.definition.tenant == self.tenant, now_ns);
+        let scan = move || {
+            let matching = counters.iter(|limit, key| {
+                self.limit.is_none_or(|only_limit| only_limit == key.limit)
+                    && self.user.is_none_or(|user| counts_user(&limit.definition, key, user))
+            });
+            most_used(matching, (self.count as usize).min(TOP_MAX + 1))
         };
-        let matching = counters.into_iter().filter(|counter| {
-            let belongs_to = |user| limits.get(&counter.limit).is_some_and(|limit| counts_user(limit, counter, user));
-            self.limit.is_none_or(|only_limit| only_limit == counter.limit) && self.user.is_none_or(belongs_to)
-        });
-        Ok(most_used(matching, (self.count as usize).min(TOP_MAX + 1)))
+        Ok(block_in_place(scan))
     }
 }

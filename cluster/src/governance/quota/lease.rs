@@ -15,9 +15,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 
-use nethical_ledger::command::{CountersV1, HeaderV1, LeaseDemandV1, LeaseGrantV1, LeaseKey};
+use nethical_ledger::command::{
+    CloseStepV1, CountersV1, HeaderV1, LeaseDemandV1, LeaseGrantV1, LeaseKey, LifetimeTotalsV1,
+};
 use nethical_ledger::outcome::{LeasePrefetchV1, OutcomeV1};
 use nethical_ledger::quota::renewal::SCAN_INTERVAL_NS;
 use nethical_protocol::error::{Code, Problem};
@@ -27,18 +29,18 @@ use nethical_protocol::{probe, sometimes};
 
 use crate::control::state::view::ControlView;
 use crate::decide::actor::leader_state::LeaderState;
-use crate::decide::actor::lease_requests::{LeaseOutcome, PendingLeaseRequest, coalescing_key};
+use crate::decide::actor::lease_requests::{LeaseOutcome, LeaseStage, PendingLeaseRequest, coalescing_key};
 use crate::decide::replica::PartitionReplica;
 use crate::governance::quota::Quota;
 use crate::governance::quota::messages::{LeaseRequestV1, LeaseResponseV1, RecallRequestV1, RecallResponseV1};
-use crate::replicas::leaders::{call_leader, local_leader};
+use crate::replicas::leaders::{call_leader, call_slot_owner, local_leader};
 use crate::runtime::rpc::LeaderError;
 
 /// Maximum time that a child partition waits for the parent partition's response. It allows for one
 /// recall of unused units ([`RECALL_TIMEOUT`]), three Raft commits of 120 ms each and two round
 /// trips of 330 ms each. Two round trips are needed if the first node contacted only redirects to
 /// the leader.
-const PARENT_TIMEOUT: Duration = Duration::from_millis(2_500);
+pub(super) const PARENT_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// Maximum time that a parent partition waits for its children to return unused units. It allows
 /// for [`IN_USE_TIMEOUT`], one Raft commit and two round trips of 330 ms each.
 const RECALL_TIMEOUT: Duration = Duration::from_millis(1_300);
@@ -53,15 +55,15 @@ const IN_USE_TIMEOUT: Duration = Duration::from_millis(400);
 /// is about to return.
 const IN_USE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Timeout for committing an entry to the partition's own log.
-const PROPOSE_TIMEOUT: Duration = Duration::from_millis(1_000);
+pub(super) const PROPOSE_TIMEOUT: Duration = Duration::from_millis(1_000);
 
 /// The `Retry-After` value, in milliseconds, when a lease request fails.
 const RETRY_MS: u64 = 500;
 
 /// Concurrently requests more units for every lease that is too small for an action.
 ///
-/// When this function returns, the partition's own log contains a grant or a refusal from each
-/// parent partition. Concurrent callers share one request, so another caller may already have spent
+/// When this function returns, a grant or a refusal from each parent partition has reached `stage` in the
+/// partition's own log. Concurrent callers share one request, so another caller may already have spent
 /// the granted units. If the caller stops waiting, its requests still complete. The granted units
 /// then remain available until they are spent or the parent recalls them.
 ///
@@ -73,8 +75,9 @@ pub async fn fetch_all(
     quota: &Arc<Quota>,
     leader_state: &Arc<LeaderState>,
     requests: Vec<LeaseDemandV1>,
+    stage: LeaseStage,
 ) -> Result<(), Problem> {
-    let fetched = join_all(requests.iter().map(|request| fetch(quota, leader_state, *request))).await;
+    let fetched = join_all(requests.iter().map(|request| fetch(quota, leader_state, *request, stage))).await;
     let refused = fetched.iter().filter(|result| matches!(result, Ok(LeaseOutcome::Refused))).count();
     sometimes!(requests.len() > 1 && refused == 0, "leases on several limits were granted in one round");
     sometimes!(refused > 1, "several parents refused in one round");
@@ -90,13 +93,17 @@ async fn fetch(
     quota: &Arc<Quota>,
     leader_state: &Arc<LeaderState>,
     request: LeaseDemandV1,
+    stage: LeaseStage,
 ) -> Result<LeaseOutcome, Problem> {
     let (mut receiver, is_first) = leader_state.lease_requests.join(&request);
     if is_first {
         quota.env.scope.spawn(fetch_and_notify(quota.clone(), leader_state.clone(), coalescing_key(&request)));
     }
-    let response = receiver.wait_for(Option::is_some).await.map(|fetched| fetched.clone());
-    response.ok().flatten().unwrap_or_else(|| Err(unavailable_error("this node is no longer the partition's leader")))
+    let progress = receiver.wait_for(|progress| progress.as_ref().is_some_and(|(reached, _)| *reached >= stage)).await;
+    match progress.as_deref() {
+        Ok(Some((_, result))) => result.clone(),
+        _ => Err(unavailable_error("this node is no longer the partition's leader")),
+    }
 }
 
 /// Starts background requests that renew leases and report any spending in excess of a lease. The
@@ -149,10 +156,34 @@ async fn fetch_and_notify(quota: Arc<Quota>, leader_state: Arc<LeaderState>, lea
         // Refresh the counters, because units may have been spent or granted since the request was
         // queued.
         demand.counters = leader_state.machine().lock().ledger.lease_share(&demand.lease).counters;
-        let fetched = fetch_once(&quota, &leader_state, demand).await;
+        let fetched = match request_grant_with_credit(&quota, &leader_state, demand).await {
+            Ok(grant) => {
+                // `join` polls in order, so the grant is queued before the actions that are notified here.
+                let notify = async { result_sender.send_replace(Some((LeaseStage::Proposed, Ok(outcome_of(&grant))))) };
+                join(accept_grant(&quota, &leader_state, grant), notify).await.0
+            }
+            Err(problem) => Err(problem),
+        };
         sometimes!(fetched.is_err(), "a lease request failed");
-        result_sender.send_replace(Some(fetched));
+        result_sender.send_replace(Some((LeaseStage::Committed, fetched)));
     }
+}
+
+/// Works like [`request_grant`], but does not return a refusal that ignores a credit. A credit counts only
+/// once the child reports it within a lifetime, so a request that opens the lifetime is repeated.
+async fn request_grant_with_credit(
+    quota: &Quota,
+    leader_state: &LeaderState,
+    demand: LeaseDemandV1,
+) -> Result<LeaseGrantV1, Problem> {
+    let grant = request_grant(quota, demand).await?;
+    let opens_lifetime = grant.lifetime_ns.0 > demand.counters.lifetime_start_ns;
+    if !grant.is_refused || !opens_lifetime || demand.counters.credited == 0 {
+        return Ok(grant);
+    }
+    accept_grant(quota, leader_state, LeaseGrantV1 { is_refused: false, ..grant }).await?;
+    let counters = leader_state.machine().lock().ledger.lease_share(&demand.lease).counters;
+    request_grant(quota, LeaseDemandV1 { counters, ..demand }).await
 }
 
 /// Gives up the unused units of a lease that is about to expire, and reports this to the parent
@@ -169,8 +200,8 @@ async fn return_expiring(quota: &Arc<Quota>, leader_state: &LeaderState, lease: 
 /// nothing if neither is necessary any more.
 ///
 /// A lease is valid for a limited period, its *lifetime*. Debt can be reported only for the current
-/// lifetime. If the response to the first request starts a new lifetime, any remaining debt is
-/// reported in a second request.
+/// lifetime. If the response to the first request starts a new lifetime, any remaining debt or
+/// credit is reported in a second request.
 async fn prefetch(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, due: LeasePrefetchV1) {
     let read_state = || {
         let machine = leader_state.machine().lock();
@@ -183,12 +214,15 @@ async fn prefetch(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, due: Leas
     let fetched = fetch_once(quota, leader_state, request).await;
     sometimes!(fetched.is_err(), "a lease request failed");
     let (next_request, counters) = read_state();
-    if let (Ok(_), Some(next_request)) = (fetched, next_request)
-        && counters.lifetime_start_ns != request.counters.lifetime_start_ns
-        && counters.debt() > 0
-    {
+    if fetched.is_err() || counters.lifetime_start_ns == request.counters.lifetime_start_ns {
+        return;
+    }
+    if let Some(next_request) = next_request.filter(|_| counters.debt() > 0) {
         sometimes!(true, "a lease's new incarnation took over its debt");
         let _ = fetch_once(quota, leader_state, next_request).await;
+    } else if counters.credited > 0 {
+        let report = leader_state.machine().lock().ledger.report_request(due.lease, due.is_critical);
+        let _ = fetch_once(quota, leader_state, report).await;
     }
 }
 
@@ -198,34 +232,44 @@ async fn fetch_once(
     leader_state: &LeaderState,
     request: LeaseDemandV1,
 ) -> Result<LeaseOutcome, Problem> {
-    let parent = parent_of(quota, &request.lease).ok_or_else(|| {
-        unavailable_error(
-            "this node has not received the settings \
-        of the limit's tenant",
-        )
-    })?;
-    let message = LeaseRequestV1 { group: parent, request };
-    let response = call_leader(&quota.replicas, parent, &message, PARENT_TIMEOUT).await;
+    let grant = request_grant(quota, request).await?;
+    accept_grant(quota, leader_state, grant).await
+}
+
+/// Sends one request to the lease's parent, and returns its grant or refusal.
+async fn request_grant(quota: &Quota, request: LeaseDemandV1) -> Result<LeaseGrantV1, Problem> {
+    let parent = || {
+        let detail = "this node has not received the settings of the limit's tenant";
+        parent_of(quota, &request.lease).ok_or_else(|| Problem::new(Code::LeaseUnavailable, detail))
+    };
+    let response = call_slot_owner(&quota.replicas, parent, &LeaseRequestV1 { request }, PARENT_TIMEOUT).await;
     let response = response.map_err(|problem| unavailable_error(&problem.detail))?;
     if response.lease != request.lease {
         return Err(unavailable_error(
             "the partition that manages the shared limit responded with a lease other than the requested one",
         ));
     }
+    Ok(response)
+}
+
+fn outcome_of(grant: &LeaseGrantV1) -> LeaseOutcome {
+    if grant.is_refused { LeaseOutcome::Refused } else { LeaseOutcome::Granted }
+}
+
+/// Commits a grant or refusal to this partition's log. The command is queued when the future is first polled.
+async fn accept_grant(quota: &Quota, leader_state: &LeaderState, grant: LeaseGrantV1) -> Result<LeaseOutcome, Problem> {
     let replica = quota
         .replicas
         .partition(leader_state.group())
         .ok_or_else(|| unavailable_error("this node has no replica of the partition"))?;
-    let outcome = if response.is_refused { LeaseOutcome::Refused } else { LeaseOutcome::Granted };
-    let response = HeaderV1::AcceptLease(response);
     replica
-        .propose(leader_state, response, Vec::new(), PROPOSE_TIMEOUT)
+        .propose(leader_state, HeaderV1::AcceptLease(grant), Vec::new(), PROPOSE_TIMEOUT)
         .await
         .map_err(|problem| unavailable_error(&problem.detail))?;
-    Ok(outcome)
+    Ok(outcome_of(&grant))
 }
 
-/// Returns the parent partition, which grants a lease. It is one of the partitions in the tenant's
+/// Returns the parent partition, which grants a lease. It owns the lease's slot in the tenant's
 /// default home. For a counter that spans all tenants, it is in the cluster's first home.
 pub(crate) fn parent_of(quota: &Quota, lease: &LeaseKey) -> Option<GroupId> {
     parent_in_topology(&quota.topology.latest(), &quota.control_cache.view(), lease)
@@ -238,7 +282,7 @@ pub(crate) fn parent_in_topology(topology: &Topology, view: &ControlView, lease:
     } else {
         topology.home(view.record_tenant(lease.tenant).ok()?.spec.default_home_name())
     };
-    home?.lease_parent(lease.slot)
+    home?.partition_of(lease.slot)
 }
 
 /// Returns the error for an action whose partition has used up its lease and cannot obtain more
@@ -252,11 +296,34 @@ pub fn unavailable_error(reason: &str) -> Problem {
 impl LeaseRequestV1 {
     /// Handles a child's lease request, if this node is the leader of the parent partition.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseResponseV1 {
-        let (replica, leader_state) = local_leader(&quota.replicas, self.group)?;
-        grant(&quota, &replica, &leader_state, self.request)
-            .await
-            .map_err(|reason| Problem::new(Code::LeaseUnavailable, reason).into())
+        let Self { request } = self;
+        let parent = parent_of(&quota, &request.lease).ok_or(LeaderError::NotLeader(None))?;
+        let (replica, leader_state) = local_leader(&quota.replicas, parent)?;
+        match grant(&quota, &replica, &leader_state, request).await {
+            Ok(grant) => Ok(grant),
+            Err(GrantError::TableFull) => Ok(LeaseGrantV1 {
+                lease: request.lease,
+                is_refused: true,
+                is_table_full: true,
+                is_critical: request.is_critical,
+                reported: request.counters.spent,
+                used: request.counters.spent,
+                ..LeaseGrantV1::default()
+            }),
+            Err(GrantError::SlotElsewhere) => Err(LeaderError::NotLeader(None)),
+            Err(GrantError::Unavailable(reason)) => Err(Problem::new(Code::LeaseUnavailable, reason).into()),
+        }
     }
+}
+
+/// Why a parent could neither grant units nor find the limit exhausted.
+enum GrantError {
+    /// The tenant has no room for the counter or the lease.
+    TableFull,
+    /// The counter has moved, or is moving, to another partition.
+    SlotElsewhere,
+    /// A temporary failure, with its description.
+    Unavailable(String),
 }
 
 /// Grants a lease from the limit's remaining units. If too few remain, recalls unused units from
@@ -266,7 +333,7 @@ async fn grant(
     replica: &PartitionReplica,
     leader_state: &LeaderState,
     request: LeaseDemandV1,
-) -> Result<LeaseGrantV1, String> {
+) -> Result<LeaseGrantV1, GrantError> {
     let first = propose_grant(replica, leader_state, request).await?;
     if first.covers(&request) {
         return Ok(first.to_grant(&request, false));
@@ -288,15 +355,14 @@ async fn grant(
     };
     let all_responded =
         first.other_children.iter().zip(&recalls).all(|(child, recall)| recall.is_some() || is_lost(*child));
-    let has_freed_units = recalls.iter().flatten().any(|recall| recall.freed > 0);
     // The children reported their current usage when they responded to the recalls, so this total
     // is up to date.
     let used = recalls.iter().flatten().map(|recall| recall.used).max().unwrap_or(0);
 
-    // The first attempt may only have repeated an earlier grant that never reached the child. In
-    // that case, the parent may still have units left. So try again if that attempt granted
-    // anything, even if the recalls freed no units.
-    let may_have_more = has_freed_units || first.newly_granted(&request) > 0;
+    // Units can have become free through a recall, through a credit in its response, or because a child
+    // closed its lease meanwhile. The first attempt may also only have repeated an earlier grant that never
+    // reached the child, which leaves the parent's remaining units untouched.
+    let may_have_more = recalls.iter().any(Option::is_some) || first.newly_granted(&request) > 0;
     let second = if may_have_more { propose_grant(replica, leader_state, remaining).await } else { Ok(first) };
     let second = second.map(|second| GrantResult { used: second.used.max(used), ..second });
     match second {
@@ -311,22 +377,25 @@ async fn grant(
             Ok(second.to_grant(&request, true))
         }
         Ok(second) if second.newly_granted(&request) > 0 => Ok(second.to_grant(&request, false)),
-        Ok(_) => Err("another partition may hold an unused portion of the limit, but did not respond".to_owned()),
-        Err(reason) => Err(reason),
+        Ok(_) => Err(GrantError::Unavailable(
+            "another partition may hold an unused portion of the limit, but did not respond".to_owned(),
+        )),
+        Err(error) => Err(error),
     }
 }
 
 /// Recalls the unused units of one child partition and records their return in the parent's log.
 /// Returns the result of applying that log entry, or `None` if the child did not respond or the
 /// entry could not be recorded.
-async fn recall_from(
+pub(super) async fn recall_from(
     quota: &Arc<Quota>,
     replica: &PartitionReplica,
     leader_state: &LeaderState,
     child: u32,
     request: LeaseDemandV1,
 ) -> Option<GrantResult> {
-    let recall = RecallRequestV1 { group: GroupId(child), lease: request.lease };
+    let lifetime = replica.machine.lock().ledger.granted_lifetime(&request.lease, child);
+    let recall = RecallRequestV1 { group: GroupId(child), lease: request.lease, lifetime };
     if quota.topology.was_dropped(recall.group) {
         return None;
     }
@@ -347,13 +416,13 @@ async fn recall_from(
 }
 
 /// The result of applying a lease request to the parent's ledger.
-struct GrantResult {
+pub(super) struct GrantResult {
     lifetime_ns: (u64, u64),
     granted: u64,
-    freed: u64,
     wait_ns: u64,
     other_children: Vec<u32>,
     used: u64,
+    closed: u64,
     headroom: u64,
 }
 
@@ -398,18 +467,20 @@ impl GrantResult {
 
     /// Builds the response to `request`. `is_refused` reports that the limit is exhausted.
     fn to_grant(&self, request: &LeaseDemandV1, is_refused: bool) -> LeaseGrantV1 {
-        let Self { lifetime_ns, granted, wait_ns, used, .. } = *self;
+        let Self { lifetime_ns, granted, wait_ns, used, closed, .. } = *self;
         LeaseGrantV1 {
             lease: request.lease,
             lifetime_ns,
             granted,
             is_refused,
+            is_table_full: false,
             wait_ns,
             is_critical: request.is_critical,
             pinned_units: request.pinned_units,
             pinned_ns: request.pinned_ns,
             used,
             reported: request.counters.spent,
+            closed,
             headroom: self.headroom,
         }
     }
@@ -420,19 +491,21 @@ async fn propose_grant(
     replica: &PartitionReplica,
     leader_state: &LeaderState,
     request: LeaseDemandV1,
-) -> Result<GrantResult, String> {
+) -> Result<GrantResult, GrantError> {
     let proposed = replica.propose(leader_state, HeaderV1::GrantLease(request), Vec::new(), PROPOSE_TIMEOUT).await;
-    let (entry, position) = proposed.map_err(|problem| problem.detail)?;
+    let (entry, position) = proposed.map_err(|problem| GrantError::Unavailable(problem.detail))?;
     match entry.results[position].outcome.clone() {
-        OutcomeV1::LeaseGranted { lifetime_ns, granted, freed, wait_ns, other_children, used } => {
+        OutcomeV1::LeaseGranted { lifetime_ns, granted, wait_ns, other_children, used, closed, .. } => {
             let headroom = replica.machine.lock().ledger.lease_headroom(&request.lease);
-            Ok(GrantResult { lifetime_ns, granted, freed, wait_ns, other_children, used, headroom })
+            Ok(GrantResult { lifetime_ns, granted, wait_ns, other_children, used, closed, headroom })
         }
-        _ => Err(
+        OutcomeV1::LeaseTableFull => Err(GrantError::TableFull),
+        OutcomeV1::SlotElsewhere => Err(GrantError::SlotElsewhere),
+        _ => Err(GrantError::Unavailable(
             "the partition that manages the shared limit is not ready: it has not yet received the limit, or has not \
              yet started the limit's current window"
                 .to_owned(),
-        ),
+        )),
     }
 }
 
@@ -440,7 +513,29 @@ impl RecallRequestV1 {
     /// Handles a parent's recall request, if this node is the leader of the child partition.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> RecallResponseV1 {
         let (replica, leader_state) = local_leader(&quota.replicas, self.group)?;
-        return_unused(&replica, &leader_state, self.lease).await.ok_or(LeaderError::NotLeader(None))
+        let counters = return_unused(&replica, &leader_state, self.lease).await.ok_or(LeaderError::NotLeader(None))?;
+        let Some(lifetime) = self.lifetime.filter(|lifetime| lifetime.is_missing_from(&counters)) else {
+            return Ok(counters);
+        };
+
+        // A grant was lost or is still on its way. The ledger closes the lifetime only if it is idle.
+        let step = CloseStepV1::Close(vec![(self.lease, lifetime.start_ns)]);
+        propose_close_step(&replica, &leader_state, step).await?;
+        Ok(replica.machine.lock().ledger.lease_share(&self.lease).counters)
+    }
+}
+
+/// Commits one step of closing leases, and returns the lifetimes that are ready for the next.
+pub(super) async fn propose_close_step(
+    replica: &PartitionReplica,
+    leader_state: &LeaderState,
+    step: CloseStepV1,
+) -> Result<Vec<(LeaseKey, LifetimeTotalsV1)>, Problem> {
+    let (entry, position) =
+        replica.propose(leader_state, HeaderV1::CloseLeases(step), Vec::new(), PROPOSE_TIMEOUT).await?;
+    match &entry.results[position].outcome {
+        OutcomeV1::LeasesClosed(lifetimes) => Ok(lifetimes.clone()),
+        _ => Err(Problem::new(Code::NotLeader, "the partition's leader has changed; try again")),
     }
 }
 

@@ -1,6 +1,7 @@
 //! RPC messages for limit usage, leases and settlements.
 
-use nethical_ledger::command::{CountersV1, LeaseDemandV1, LeaseGrantV1, LeaseKey};
+use nethical_ledger::command::{CountersV1, LeaseDemandV1, LeaseGrantV1, LeaseKey, LifetimeTotalsV1};
+use nethical_ledger::quota::close::GrantedLifetimeV1;
 use nethical_ledger::quota::total_usage::{LimitUsageV1, TotalUsageV1};
 use nethical_protocol::decision::{ActionOutcome, Settlement};
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LimitNumber};
@@ -24,8 +25,6 @@ message! {
 
     /// Requests more units of a shared limit from its parent partition.
     struct LeaseRequestV1 {
-        /// The Raft group of the parent partition.
-        pub group: GroupId,
         /// The lease and the units that the child requests.
         pub request: LeaseDemandV1,
     }
@@ -36,6 +35,19 @@ message! {
         pub group: GroupId,
         /// The lease whose units are recalled.
         pub lease: LeaseKey,
+        /// What the parent has granted, if the limit does not refill. A child that has not received all of it
+        /// closes the lifetime.
+        pub lifetime: Option<GrantedLifetimeV1>,
+    }
+
+    /// Requests that a parent partition add the spending of closed leases to its counters.
+    struct MergeLeasesRequestV1 {
+        /// The Raft group of the parent partition.
+        pub group: GroupId,
+        /// The Raft group of the child partition.
+        pub child: GroupId,
+        /// The closed lifetimes.
+        pub closed: Vec<(LeaseKey, LifetimeTotalsV1)>,
     }
 
     /// Requests the usage of all limits that apply to an agent.
@@ -90,6 +102,8 @@ leader_responses! {
     LeaseResponseV1 = LeaseGrantV1;
     /// The counters of the child's lease after the units were returned.
     RecallResponseV1 = CountersV1;
+    /// The lifetimes that are merged. The others must be sent again.
+    MergeLeasesResponseV1 = Vec<(LeaseKey, LifetimeTotalsV1)>;
     /// The usage, ordered by limit number, and the id of the agent's last decision. If a limit has
     /// one counter per session, cohort, tool or region, the usage is for the counter that matches
     /// this decision.

@@ -27,7 +27,7 @@ use nethical_protocol::api::{LimitUsage, UsageQuery};
 use nethical_protocol::control::{KeyPart, LimitKind, LimitSpec};
 use nethical_protocol::decision::to_reset_s;
 use nethical_protocol::error::Problem;
-use nethical_protocol::ids::{DecisionId, GroupId, LimitNumber, LogId, NodeId};
+use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LimitNumber, LogId, NodeId};
 use nethical_protocol::limits::MESSAGE_PAGE_BYTES_MAX;
 use nethical_protocol::size::page_len;
 
@@ -293,7 +293,11 @@ impl SharesRequestV1 {
         let reports = shares.map(|share| if is_debt_current(&share) { share.counters } else { CountersV1::default() });
         let reserved = machine.ledger.reserved();
         Ok(reports
-            .zip(self.leases.iter().map(|lease| reserved.get(&(lease.limit, lease.key)).copied().unwrap_or(0)))
+            .zip(
+                self.leases
+                    .iter()
+                    .map(|lease| reserved.get(&(lease.limit, lease.key, KeyedId::NONE)).copied().unwrap_or(0)),
+            )
             .collect())
     }
 }
@@ -304,6 +308,9 @@ impl LeaseTotalsRequestV1 {
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseTotalsResponseV1 {
         let (replica, _) = confirmed_local_leader(&quota.replicas, self.group, RPC_TIMEOUT).await?;
         let machine = replica.machine.lock();
+        if self.reported.iter().any(|(lease, _)| !machine.ledger.owns(lease.slot)) {
+            return Err(LeaderError::NotLeader(None));
+        }
         let now_ns = quota.env.clock.wall_ns();
         let totals = self.reported.iter().map(|(lease, reported)| machine.ledger.total_usage(lease, reported, now_ns));
         Ok(totals.collect())

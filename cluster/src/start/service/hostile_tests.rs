@@ -55,6 +55,7 @@ fn decode_as_every_type(bytes: &[u8]) {
         crate::governance::approvals::messages::ChangeTargetsRequestV1,
         crate::governance::approvals::messages::AuthoredTargetsRequestV1,
         crate::governance::erasure::messages::CountRecordsRequestV1,
+        crate::governance::quota::messages::MergeLeasesRequestV1,
         crate::governance::quota::charge::ChargeRequestV1, crate::audit::reader::messages::CommittedRequestV1,
         crate::runtime::relay::RelayRequestV1, crate::runtime::relay::RelayedRequestV1,
         crate::runtime::relay::RelayResponseV1,

@@ -85,12 +85,15 @@ fn describe_limit(spec: &LimitSpec) -> String {
     for part in spec.key.iter().filter(|part| matches!(part, KeyPart::Session | KeyPart::Cohort | KeyPart::User)) {
         sentences.push(format!("Actions without a {0} count as one {0}.", part.as_str()));
     }
+    if spec.key.contains(&KeyPart::Session) && !spec.key.contains(&KeyPart::Agent) && spec.agent.is_empty() {
+        sentences.push("Two agents that use the same session name are counted separately.".to_owned());
+    }
     match spec.kind {
         LimitKind::Concurrency { .. } => sentences.push(
             "Only actions with a reservation count. The SDK adapters make reservations, but hooks and proxies do not."
                 .to_owned(),
         ),
-        LimitKind::Rate { .. } if !spec.key.contains(&KeyPart::Agent) && spec.agent.is_empty() => {
+        LimitKind::Rate { .. } if !KeyPart::selects_one_agent(&spec.key) && spec.agent.is_empty() => {
             let note = "If the tenant is spread over partitions, the burst is reduced by one second's refill.";
             sentences.push(note.to_owned());
         }

@@ -7,7 +7,8 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha12Rng;
 
-use crate::plan::{ExtraLimitsSpec, SharedLimitsSpec};
+use crate::engine::rng;
+use crate::plan::{ExtraLimitsSpec, SharedLimitsSpec, WorkloadSpec};
 
 /// Generates the shared limits. Half of all runs make reservations, and each kind of shared limit
 /// occurs in about a third of all runs.
@@ -22,6 +23,28 @@ pub fn generate_shared_limits(rng: &mut ChaCha12Rng) -> SharedLimitsSpec {
         reserve_permille: if rng.random_bool(0.5) { rng.random_range(50..500) } else { 0 },
         shadow_rate: rng.random_bool(0.35).then_some((rate.div_ceil(2), rate + 2)),
         soft_budget: rng.random_bool(0.35).then_some((rate * window_s / 2, window_s)),
+        user_budget: None,
+    }
+}
+
+/// Adds a budget for each user to a third of all runs, and makes the tables small enough for a run to
+/// fill them.
+pub fn add_full_tables(workload: &mut WorkloadSpec, knobs: &mut BTreeMap<String, u64>, seed: u64) {
+    let mut rng = rng::fork(seed, "tables");
+    if rng.random_bool(0.35) {
+        let window_s = *[15, 86_400].choose(&mut rng).expect("not empty");
+        workload.shared_limits.user_budget = Some((rng.random_range(2..40), window_s));
+    }
+    let choices: [(&str, &[u64]); 4] = [
+        ("lease.idle-ms", &[3_000, 6_000]),
+        ("table.leases", &[64, 256]),
+        ("table.counters", &[128, 256]),
+        ("table.sessions", &[1, 4_096]),
+    ];
+    for (name, values) in choices {
+        if rng.random_bool(0.5) {
+            knobs.insert(name.to_owned(), *values.choose(&mut rng).expect("not empty"));
+        }
     }
 }
 

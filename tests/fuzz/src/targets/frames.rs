@@ -195,6 +195,7 @@ fn peer_decoders() -> Vec<Decoder> {
         quota::messages::LeaseRequestV1,
         quota::messages::LeaseTotalsRequestV1,
         quota::messages::RecallRequestV1,
+        quota::messages::MergeLeasesRequestV1,
         quota::messages::SettleRequestV1,
         quota::messages::SharesRequestV1,
         quota::messages::UsageRequestV1,
