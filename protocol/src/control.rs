@@ -506,16 +506,8 @@ pub enum ControlUpdate {
     LegalHold(LegalHoldUpdate),
     /// A legal hold was lifted.
     LegalHoldLifted(ControlRevision),
-    /// A tenant was deleted. Its actions are no longer decided.
+    /// A tenant was deleted. Its actions are no longer decided, and its encryption key is destroyed.
     TenantDeleted(KeyedId),
-    /// Agents of a deleted tenant are erased. All data encrypted for these agents becomes
-    /// unreadable.
-    TenantErased {
-        /// The deleted tenant.
-        tenant: KeyedId,
-        /// The agents to erase.
-        agents: Vec<KeyedId>,
-    },
     /// The tenant's own policy bundle changed. Policy evaluations from before the change are stale.
     TenantPolicy(KeyedId),
     /// The notification channel with this id was created or replaced.

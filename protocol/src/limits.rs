@@ -357,18 +357,7 @@ pub const SEARCH_SEGMENTS_MAX: usize = 1_024;
 /// segments. Beyond this limit, the node rejects new actions.
 pub const AUDIT_TAIL_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Depth of the binary tree from which each data subject's encryption key is derived.
-///
-/// Erasing a subject deletes the stored tree node that its key is derived from. To keep the keys of
-/// all other subjects, up to `KEY_TREE_DEPTH` lower tree nodes are stored instead. These use about
-/// 110 B each, in every partition that has records about the erased subject.
 pub const KEY_TREE_DEPTH: u8 = 48;
-/// Number of erased people and agents at which a partition accepts no more erasures. Their tree nodes
-/// then use about 340 MB, which leaves room in a snapshot for other state and for erasures that were
-/// already accepted.
-pub const ERASED_PER_GROUP_MAX: usize = 100_000;
-/// Number of erased people and agents at which tenant deletions stop destroying keys in a partition.
-/// The rest of [`ERASED_PER_GROUP_MAX`] is reserved for erasing individual people and agents.
-pub const ERASED_PER_GROUP_FOR_DELETION_MAX: usize = ERASED_PER_GROUP_MAX / 2;
 /// Maximum number of erasures that have not been confirmed as complete (about 150 B each on every
 /// node).
 pub const ERASURES_OPEN_MAX: usize = 65_536;
@@ -438,7 +427,9 @@ const _: () = {
     assert!(CONTROL_STATE_BYTES_MAX * 2 < SNAPSHOT_BYTES_MAX as u64);
     assert!(SNAPSHOT_CHUNK_BYTES < FRAME_BYTES_MAX);
     // An unreachable partition cannot report that it is full, so it must have room for all open erasures.
-    assert!((ERASED_PER_GROUP_MAX + ERASURES_OPEN_MAX) * (KEY_TREE_DEPTH as usize + 1) * 110 < SNAPSHOT_BYTES_MAX);
+    // Erasures that were accepted before the table was full may each add a whole path of the key tree.
+    let accepted_bytes = ERASURES_OPEN_MAX * (KEY_TREE_DEPTH as usize + 1) * 120;
+    assert!(crate::tables::Table::SubjectKeys.spec().capacity + accepted_bytes < SNAPSHOT_BYTES_MAX);
     assert!(RETENTION_S_MIN <= RETENTION_S_MAX && RETENTION_S_MAX < u64::MAX / 1_000_000_000);
     assert!(SLOTS.is_power_of_two());
 };

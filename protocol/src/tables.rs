@@ -26,6 +26,8 @@ string_enum! {
         Evict = "evict",
         /// It rejects the entry. A tenant may use at most as much capacity as remains free.
         Reject = "reject",
+        /// It refuses the administrative operation that would add the entry. Actions are not affected.
+        Refuse = "refuse",
     }
 }
 
@@ -187,6 +189,15 @@ tables! {
         effect: "the first violation of a user or session is blocked with `offenders-full`, but is not remembered",
         remedy: "lift old automatic holds, and name the user instead of only a session",
     }
+    /// The state that erasures leave behind: 48 B for each erased person or agent, and 120 B for each key
+    /// that had to be stored because of them, which is at most one for each remaining person or agent.
+    SubjectKeys = "subject_keys" {
+        capacity: 256 * MIB,
+        unit: "bytes",
+        when_full: WhenFull::Refuse,
+        effect: "people and agents with records in this partition can no longer be erased, but tenants can be deleted",
+        remedy: "delete tenants that are no longer used, and create new ones in another home",
+    }
 }
 
 impl Table {
@@ -198,7 +209,9 @@ impl Table {
 
     /// Returns how to make room in the table, for errors and warnings.
     pub fn remedy(self) -> String {
-        format!("{}, or {SCALE_OUT}", self.spec().remedy)
+        let TableSpec { remedy, when_full, .. } = self.spec();
+        // What actions add moves to new partitions with their agents, but what operations add does not.
+        if when_full == WhenFull::Refuse { remedy.to_owned() } else { format!("{remedy}, or {SCALE_OUT}") }
     }
 }
 

@@ -73,7 +73,7 @@ impl Ownership {
     pub(crate) fn record_erasure(&mut self, revision: ControlRevision, update: &ControlUpdate) {
         let (tenant, subject) = match update {
             ControlUpdate::Erase { tenant, subject } => (*tenant, Some(*subject)),
-            ControlUpdate::TenantDeleted(tenant) | ControlUpdate::TenantErased { tenant, .. } => (*tenant, None),
+            ControlUpdate::TenantDeleted(tenant) => (*tenant, None),
             _ => return,
         };
 

@@ -396,7 +396,7 @@ impl SessionTable {
         let mut after = Bound::Unbounded;
         while let Some((&key, _)) = self.entries.range::<_, SessionKey>((after, Bound::Unbounded)).next() {
             if !is_moved(&key.agent) {
-                // Skip the agent's other sessions, because erasing a tenant calls this for each agent.
+                // Skip the agent's other sessions, which stay too.
                 after = Bound::Excluded(SessionKey { id: KeyedId([u8::MAX; 16]), ..key });
             } else if let Some(entry) = self.remove(&key) {
                 part.insert(key, entry);

@@ -44,7 +44,7 @@ use crate::targets::TargetEntry;
 mod approvals;
 mod requests;
 mod retention;
-mod subjects;
+pub(crate) mod subjects;
 
 const MAGIC: [u8; 4] = *b"NTHS";
 const VERSION: u16 = 2;

@@ -1,44 +1,63 @@
 //! The encryption keys of data subjects, and their erasure by crypto-shredding.
 //!
-//! The body of an action's audit record is encrypted with the keys of its subjects. The ledger
-//! stores these keys only *wrapped*, which means encrypted with the partition's key-encryption key
-//! (KEK). A subject's first key needs no storage, because it is derived from a node of the
-//! partition's key tree (see `key_tree`). Tree nodes are also wrapped with the KEK and are never
+//! The body of an action's audit record is encrypted with the keys of its subjects: its tenant, its
+//! agent, and the person that it concerns. The ledger stores these keys only *wrapped*, which means
+//! encrypted under the partition's key-encryption key (KEK; see `key_store`). A subject's first key needs no storage, because it is derived from a node of the
+//! partition's key tree (see `key_tree`). Tree nodes are also wrapped and are never
 //! stored in plaintext.
 //!
 //! An erasure revokes the subject's key at one log position. From then on, no node decrypts the
 //! bodies that were encrypted with that key. The partition then *punctures* its key tree: it
 //! replaces the subject's tree node with tree nodes from which only the other subjects' keys can be
-//! derived. Next, it rotates to a new KEK and rewraps the remaining keys. The erasure is complete
+//! derived. Next, it rotates to a new KEK and rewraps the keys that depend on the old one. The erasure is complete
 //! when every replica has destroyed the old KEK, because the copies of the erased key in old logs
 //! and snapshots can then never be unwrapped. If an erased subject acts again, it gets a new,
 //! individually stored key.
 //!
 //! This module only keeps track of keys. It cannot unwrap or create them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::OrdMap;
 
 use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::limits::{KEY_TREE_DEPTH, RETIRED_KEKS_MAX};
 
+mod key_store;
 mod key_tree;
 
-pub use key_tree::{KeyTreeNode, UsageBitmap, WrappedSecret};
+pub(crate) use key_store::KeyStore;
+pub use key_store::{BucketKeyV1, MisplacedSecret};
+pub use key_tree::{CELL_DEPTH, KeyTreeNode, WrappedSecret};
+pub(crate) use key_tree::{Cell, UsedLeaves};
+use key_tree::{cell_of, leaf_of};
 
 /// Size of a wrapped key in bytes.
 pub const WRAPPED_BYTES: usize = 60;
 /// Maximum number of erased subjects that one audit record lists.
 pub const ERASED_PER_LEAF: usize = 16;
+/// The generation that [`SubjectKeys::key`] returns for every subject of a deleted tenant.
+pub const DELETED_GENERATION: u32 = u32::MAX;
+/// Approximate memory of one stored secret, in bytes.
+const SECRET_BYTES: usize = 120;
+/// Approximate memory of the record of one erased subject, in bytes.
+const ERASED_BYTES: usize = 48;
 
-/// Id of a data subject, which is an agent or a person whom actions concern.
+/// Id of a data subject, which is an agent, a person whom actions concern, or a whole tenant. Ids are
+/// ordered like their leaves in the key tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct SubjectId {
+    /// Keyed id of the agent, person or tenant.
+    pub subject: KeyedId,
     /// Keyed id of the tenant.
     pub tenant: KeyedId,
-    /// Keyed id of the agent or person.
-    pub subject: KeyedId,
+}
+
+impl SubjectId {
+    /// Returns the id of a tenant's own key, which all bodies of the tenant need. It has only one generation.
+    pub fn of_tenant(tenant: KeyedId) -> Self {
+        Self { subject: tenant, tenant }
+    }
 }
 
 /// Id of a wrapped key in the ledger.
@@ -50,13 +69,20 @@ pub enum KeyId {
     TreeNode(KeyTreeNode),
 }
 
-/// A key that is encrypted with a key-encryption key.
+/// A key that is encrypted with a key-encryption key or a bucket key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct WrappedKeyV1 {
-    /// Id of the key-encryption key that wraps this key.
+    /// Id of the key-encryption key or bucket key that wraps this key.
     pub kek_id: u64,
     /// The nonce, the encrypted key and the authentication tag.
     pub bytes: [u8; WRAPPED_BYTES],
+}
+
+impl WrappedKeyV1 {
+    /// Returns the random nonce, which identifies this wrapping of the key.
+    pub fn nonce(&self) -> [u8; 12] {
+        *self.bytes.first_chunk().expect("a wrapped key is longer than its nonce")
+    }
 }
 
 /// Identifies the subject key with which the node that proposed a command encrypted the body of the
@@ -65,8 +91,9 @@ pub struct WrappedKeyV1 {
 pub struct KeyUseV1 {
     /// Generation of the key. It starts at 0 and increases each time the subject's key is erased.
     pub generation: u32,
-    /// A newly generated key, if the subject has no stored key and none can be derived from a tree
-    /// node.
+    /// The value of [`SubjectKeys::tree_version`] when the key was read.
+    pub tree_version: u32,
+    /// A newly generated key, if the subject's earlier key was erased and it has no stored key.
     pub new_key: Option<Box<WrappedKeyV1>>,
 }
 
@@ -101,15 +128,18 @@ pub struct PunctureV1 {
     /// nodes on the path to the subject's leaf in the key tree. They are wrapped with the current
     /// key-encryption key.
     pub siblings: Vec<WrappedKeyV1>,
+    /// A random secret for the subject's cell, wrapped like the siblings. It is used unless `tree_node`
+    /// is below the cell's root.
+    pub cell_secret: WrappedKeyV1,
 }
 
-/// Command to store the keys that remain after an erasure, rewrapped with the new key-encryption
-/// key.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+/// Command to move secrets into their buckets, and to rewrap bucket keys with a new key-encryption key.
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RewrapV1 {
-    /// The id and generation of each key, and the key wrapped with the new key-encryption key. Keys
-    /// that have been erased since the command was built are ignored.
-    pub keys: Vec<(KeyId, u32, WrappedKeyV1)>,
+    /// New or existing bucket keys, wrapped with the current key-encryption key, each with its bucket.
+    pub bucket_keys: Vec<(u16, BucketKeyV1)>,
+    /// The id of each secret, the nonce of its stored copy, and the secret wrapped with its bucket's key.
+    pub secrets: Vec<(KeyId, [u8; 12], WrappedKeyV1)>,
 }
 
 /// Records that a subject's key was erased.
@@ -119,12 +149,6 @@ pub struct ErasedV1 {
     pub subject: SubjectId,
     /// Generation of the subject's next key. All lower generations have been erased.
     pub next_generation: u32,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub(crate) struct KeyEntry {
-    pub(crate) generation: u32,
-    pub(crate) key: Option<WrappedKeyV1>,
 }
 
 /// The ids of the partition's key-encryption keys, and the progress of their rotation.
@@ -141,6 +165,8 @@ pub(crate) struct KekState {
     pub(crate) completed_rev: ControlRevision,
     /// Revision of the last erasure that removed a key from this partition.
     pub(crate) erased_rev: ControlRevision,
+    /// Number of keys whose erasure is complete.
+    pub(crate) destroyed_count: u64,
 }
 
 /// Progress of the erasures in a partition.
@@ -166,68 +192,116 @@ impl ErasureState {
     }
 }
 
-/// The wrapped keys and tree nodes of one partition. Each key or tree node takes about 110 bytes,
-/// and only erasures increase their number.
+/// The keys that have been destroyed in a partition. No replica can decrypt the audit records that were
+/// encrypted with them.
 #[derive(Debug, Clone, Default)]
+pub struct DestroyedKeys {
+    generations: OrdMap<SubjectId, u32>,
+    /// The lowest generation whose erasure is still in progress, for each subject that has one.
+    pending: BTreeMap<SubjectId, u32>,
+    count: u64,
+}
+
+/// Collects subjects, each with the lowest generation of its key that has not been destroyed.
+impl FromIterator<(SubjectId, u32)> for DestroyedKeys {
+    fn from_iter<T: IntoIterator<Item = (SubjectId, u32)>>(subjects: T) -> Self {
+        let generations: OrdMap<SubjectId, u32> = subjects.into_iter().collect();
+        let count = generations.values().map(|generation| u64::from(*generation)).sum();
+        Self { generations, pending: BTreeMap::new(), count }
+    }
+}
+
+impl DestroyedKeys {
+    /// Returns `true` if this generation of a subject's key, or its tenant's key, has been destroyed.
+    pub fn contains(&self, id: &SubjectId, generation: u32) -> bool {
+        let first_live = |id: &SubjectId| self.pending.get(id).or(self.generations.get(id)).copied().unwrap_or(0);
+        generation < first_live(id) || first_live(&SubjectId::of_tenant(id.tenant)) > 0
+    }
+
+    /// Returns the number of destroyed keys, which never decreases.
+    pub fn count(&self) -> u64 {
+        self.count
+    }
+}
+
+/// The wrapped keys and tree nodes of one partition. Only erasures increase their number.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SubjectKeys {
-    pub(crate) entries: OrdMap<KeyId, KeyEntry>,
-    /// The parts of the key tree from which a subject key has been used.
-    pub(crate) used_subtrees: UsageBitmap,
+    pub(crate) store: KeyStore,
+    /// The generation of each erased subject's next key. Every other subject is in generation 0.
+    pub(crate) generations: OrdMap<SubjectId, u32>,
+    pub(crate) used_leaves: UsedLeaves,
+    /// The number of punctures in each cell that has had one.
+    pub(crate) cell_versions: OrdMap<u16, u32>,
+    /// The erased subjects whose first key can still be derived from the tree.
+    pub(crate) unpunctured: BTreeSet<SubjectId>,
     pub(crate) keks: KekState,
     /// Erased keys whose destruction has not been recorded in the audit log yet, in order of
     /// erasure.
     pub(crate) pending_erasures: Vec<(ControlRevision, ErasedV1)>,
-    /// Number of keys that are still wrapped with a retired key-encryption key. It is derived from
-    /// `entries`.
-    pub(crate) unrotated_count: usize,
 }
 
 impl SubjectKeys {
     /// Returns the current generation of a subject's key and the secret from which the key is
-    /// derived. The secret is `None` if the subject needs a new key.
+    /// derived. The secret is `None` if the subject needs a new key, or if its tenant was deleted.
     pub fn key(&self, id: &SubjectId) -> (u32, Option<WrappedSecret>) {
-        match self.entries.get(&KeyId::Subject(*id)) {
-            Some(entry) => (entry.generation, entry.key.map(WrappedSecret::from_subject_key)),
-            None => (0, self.covering_node(id).map(|(_, secret)| secret)),
+        if self.generations.contains_key(&SubjectId::of_tenant(id.tenant)) {
+            return (DELETED_GENERATION, None);
         }
-    }
-
-    /// Returns the stored tree node from which a subject's first key is derived, and its secret.
-    /// Returns `None` if the subject's leaf has been punctured, or if there is no key tree yet.
-    fn covering_node(&self, id: &SubjectId) -> Option<(KeyTreeNode, WrappedSecret)> {
-        let leaf = key_tree::leaf_of(id.subject);
-        // Each tree node covers its own range of leaves in the key tree, and the ranges do not
-        // overlap. Only the last tree node that starts at or before this leaf can therefore cover
-        // it.
-        let range = KeyId::TreeNode(KeyTreeNode::ROOT)..=KeyId::TreeNode(KeyTreeNode {
-            first_leaf: leaf,
+        let Some(generation) = self.generations.get(id) else {
+            return (0, self.covering_node(id).map(|(_, secret)| secret));
+        };
+        let key_id = KeyId::Subject(*id);
+        let secret = self.store.secrets.get(&key_id).map(|wrapped| WrappedSecret {
+            wrapped: *wrapped,
+            bucket_key: self.store.bucket_key_of(&key_id, wrapped),
+            leaf: 0,
             depth: KEY_TREE_DEPTH,
         });
-        let (KeyId::TreeNode(tree_node), entry) = self.entries.range::<_, KeyId>(range).next_back()? else {
-            return None;
-        };
-        let wrapped = entry.key.filter(|_| tree_node.covers(leaf))?;
-        Some((*tree_node, WrappedSecret { wrapped, leaf, depth: tree_node.depth }))
+        (*generation, secret)
+    }
+
+    /// Returns a number that changes with every puncture in the cell of a subject or of its tenant. Such a
+    /// puncture changes their keys if they have not been used yet.
+    pub fn tree_version(&self, id: &SubjectId) -> u32 {
+        let version_of = |subject| self.cell_versions.get(&cell_of(leaf_of(subject))).copied().unwrap_or(0);
+        version_of(id.subject).wrapping_add(version_of(id.tenant))
+    }
+
+    /// Returns the deepest stored tree node above a subject's leaf, and its secret. Returns `None` if
+    /// there is no key tree yet.
+    fn covering_node(&self, id: &SubjectId) -> Option<(KeyTreeNode, WrappedSecret)> {
+        let leaf = leaf_of(id.subject);
+        // A node sorts before its descendants. Stored nodes are nested only within a cell, whose root
+        // ends the search.
+        let last = KeyTreeNode { first_leaf: leaf, depth: KEY_TREE_DEPTH };
+        let range = KeyId::TreeNode(KeyTreeNode::ROOT)..=KeyId::TreeNode(last);
+        for (key_id, wrapped) in self.store.secrets.range::<_, KeyId>(range).rev() {
+            if let KeyId::TreeNode(tree_node) = key_id
+                && tree_node.covers(leaf)
+            {
+                let bucket_key = self.store.bucket_key_of(key_id, wrapped);
+                let secret = WrappedSecret { wrapped: *wrapped, bucket_key, leaf, depth: tree_node.depth };
+                return Some((*tree_node, secret));
+            }
+        }
+        None
     }
 
     /// Returns an erased subject whose key can still be derived from a tree node, together with
     /// that tree node. The tree node must be replaced (see [`PunctureV1`]) before the
     /// key-encryption key is rotated.
     pub fn next_puncture(&self) -> Option<(SubjectId, KeyTreeNode, WrappedSecret)> {
-        // Only a subject's first key is derived from the tree.
-        let first_erasures = self.pending_erasures.iter().filter(|(_, erased)| erased.next_generation == 1);
-        let mut candidates = first_erasures.filter_map(|(_, ErasedV1 { subject, .. })| {
-            let (tree_node, secret) = self.covering_node(subject)?;
-            Some((*subject, tree_node, secret))
-        });
-        candidates.next()
+        let subject = self.unpunctured.first()?;
+        let (tree_node, secret) = self.covering_node(subject)?;
+        Some((*subject, tree_node, secret))
     }
 
-    /// Returns the number of erased subjects, including those whose erasure is in progress. The ledger
-    /// applies every committed erasure, so the caller must check this number before it commits another one.
-    pub fn erased_count(&self) -> usize {
-        // Subjects sort before tree nodes, and only an erased subject has an entry.
-        self.entries.keys().take_while(|id| matches!(id, KeyId::Subject(_))).count()
+    /// Returns the approximate memory of the state that erasures have added. The ledger applies every
+    /// committed erasure, so the caller must check this before it commits another one.
+    pub fn bytes(&self) -> usize {
+        // The root exists without any erasure.
+        self.store.secrets.len().saturating_sub(1) * SECRET_BYTES + self.generations.len() * ERASED_BYTES
     }
 
     /// Returns the id of the current key-encryption key.
@@ -251,41 +325,30 @@ impl SubjectKeys {
     /// Returns `true` if there are retired key-encryption keys and they can be destroyed, because
     /// no subject key is wrapped with them any more.
     pub fn may_complete_erasures(&self) -> bool {
-        self.unrotated_count == 0 && !self.keks.retired.is_empty()
+        !self.keks.retired.is_empty() && !self.store.needs_retired_keks(self.keks.current)
     }
 
-    /// Returns up to `count` keys that are still wrapped with a retired key-encryption key,
-    /// starting after `after`.
-    pub fn unrotated_keys(&self, after: Option<KeyId>, count: usize) -> Vec<(KeyId, u32, WrappedKeyV1)> {
-        if self.unrotated_count == 0 {
+    /// Returns the bucket keys that are still wrapped with a retired key-encryption key, each with its bucket.
+    pub fn stale_bucket_keys(&self) -> Vec<(u16, BucketKeyV1)> {
+        if self.keks.retired.is_empty() {
             return Vec::new();
         }
-        let remaining = self.entries.range::<_, KeyId>((
-            after.map_or(std::ops::Bound::Unbounded, std::ops::Bound::Excluded),
-            std::ops::Bound::Unbounded,
-        ));
-        let keys = remaining.filter_map(|(id, entry)| entry.key.map(|key| (*id, entry.generation, key)));
-        keys.filter(|(_, _, key)| Some(key.kek_id) != self.keks.current).take(count).collect()
+        self.store.stale_bucket_keys(self.keks.current).collect()
     }
 
-    /// Returns the subjects whose keys have been destroyed, each with a generation number. All of
-    /// the subject's keys with a lower generation are destroyed. No replica can decrypt the audit
-    /// records that were encrypted with those keys.
-    pub fn destroyed_generations(&self) -> BTreeMap<SubjectId, u32> {
-        let erased = self.entries.iter().filter(|(_, entry)| entry.generation > 0);
-        let mut destroyed: BTreeMap<SubjectId, u32> = erased
-            .filter_map(|(id, entry)| if let KeyId::Subject(id) = id { Some((*id, entry.generation)) } else { None })
-            .collect();
-        for (_, pending) in &self.pending_erasures {
-            // Exclude the key whose erasure is still in progress, which is generation
-            // `pending.next_generation - 1`. If an earlier generation is still being erased too, it
-            // has its own entry in `pending_erasures`.
-            if let Some(next_generation) = destroyed.get_mut(&pending.subject) {
-                *next_generation = (*next_generation).min(pending.next_generation.saturating_sub(1));
-            }
+    /// Returns up to `count` secrets that are due to be rewrapped with the keys of their buckets.
+    pub fn misplaced_secrets(&self, count: usize) -> Vec<MisplacedSecret> {
+        self.store.misplaced().take(count).collect()
+    }
+
+    /// Returns the keys whose erasure is complete.
+    pub fn destroyed_keys(&self) -> DestroyedKeys {
+        let mut pending = BTreeMap::new();
+        // The first pending erasure of a subject is that of its lowest generation.
+        for (_, erased) in &self.pending_erasures {
+            pending.entry(erased.subject).or_insert(erased.next_generation.saturating_sub(1));
         }
-        destroyed.retain(|_, next_generation| *next_generation > 0);
-        destroyed
+        DestroyedKeys { generations: self.generations.clone(), pending, count: self.keks.destroyed_count }
     }
 
     pub(crate) fn erasure_state(&self, control_rev: ControlRevision) -> ErasureState {
@@ -297,7 +360,8 @@ impl SubjectKeys {
     /// decrypted later.
     pub(crate) fn is_current_key(&self, id: &SubjectId, key_use: &KeyUseV1) -> bool {
         let (generation, secret) = self.key(id);
-        if key_use.generation != generation {
+        let is_same_tree = key_use.tree_version == self.tree_version(id);
+        if key_use.generation != generation || generation == DELETED_GENERATION || !is_same_tree {
             return false;
         }
         match (secret, &key_use.new_key) {
@@ -314,8 +378,8 @@ impl SubjectKeys {
     pub(crate) fn record_key_use(&mut self, id: SubjectId, key_use: &KeyUseV1) {
         match key_use.new_key.as_deref() {
             Some(new_key) => {
-                let new = KeyEntry { generation: key_use.generation, key: None };
-                self.entries.entry(KeyId::Subject(id)).or_insert(new).key.get_or_insert(*new_key);
+                self.store.insert(KeyId::Subject(id), *new_key);
+                self.used_leaves.insert(leaf_of(id.tenant));
             }
             // Generation 0 is derived from the tree, and any later generation is already stored.
             None if key_use.generation == 0 => self.record_derived_key_use(&id),
@@ -323,28 +387,28 @@ impl SubjectKeys {
         }
     }
 
-    /// Records that data may have been encrypted with the subject's derived key.
+    /// Records that data may have been encrypted with the derived keys of the subject and its tenant.
     pub(crate) fn record_derived_key_use(&mut self, id: &SubjectId) {
-        self.used_subtrees.insert(key_tree::leaf_of(id.subject));
+        if self.used_leaves.insert(leaf_of(id.subject)) {
+            self.used_leaves.insert(leaf_of(id.tenant));
+        }
     }
 
     /// Revokes the subject's key. Returns `false` if the subject never used a key, or if it has not
     /// acted since its last erasure.
     pub(crate) fn erase(&mut self, subject: SubjectId, revision: ControlRevision) -> bool {
-        let next_generation = match self.entries.get_mut(&KeyId::Subject(subject)) {
-            Some(entry) => {
-                let Some(key) = entry.key.take() else { return false };
-                self.unrotated_count -= usize::from(Some(key.kek_id) != self.keks.current);
-                entry.generation = entry.generation.saturating_add(1);
-                entry.generation
-            }
-            // A subject without an entry can only have used its derived key.
-            None if !self.used_subtrees.may_contain(key_tree::leaf_of(subject.subject)) => return false,
-            None => {
-                self.entries.insert(KeyId::Subject(subject), KeyEntry { generation: 1, key: None });
-                1
-            }
-        };
+        let (generation, Some(_)) = self.key(&subject) else { return false };
+        let leaf = KeyTreeNode { first_leaf: leaf_of(subject.subject), depth: KEY_TREE_DEPTH };
+        if generation > 0 {
+            self.store.destroy(&KeyId::Subject(subject));
+        } else if self.used_leaves.may_contain(leaf) {
+            self.unpunctured.insert(subject);
+        } else {
+            return false;
+        }
+
+        let next_generation = generation + 1;
+        self.generations.insert(subject, next_generation);
         self.pending_erasures.push((revision, ErasedV1 { subject, next_generation }));
         self.keks.erased_rev = revision;
         true
@@ -354,21 +418,36 @@ impl SubjectKeys {
     /// `false` if that has already happened, or if the subject is now covered by a different tree
     /// node than the command expects.
     pub(crate) fn puncture(&mut self, puncture: &PunctureV1) -> bool {
-        let PunctureV1 { subject, tree_node, siblings } = puncture;
-        let covering = self.covering_node(subject).filter(|(covering, _)| covering == tree_node);
-        let is_erased = self.entries.get(&KeyId::Subject(*subject)).is_some_and(|entry| entry.generation > 0);
+        let PunctureV1 { subject, tree_node, siblings, cell_secret } = puncture;
+        let is_covering = self.covering_node(subject).is_some_and(|(covering, _)| covering == *tree_node);
         let has_all_siblings = siblings.len() == usize::from(KEY_TREE_DEPTH - tree_node.depth.min(KEY_TREE_DEPTH));
-        let uses_current_kek = siblings.iter().all(|wrapped| Some(wrapped.kek_id) == self.keks.current);
-        let Some((_, secret)) = covering.filter(|_| is_erased && has_all_siblings && uses_current_kek) else {
+        let uses_current_kek =
+            siblings.iter().chain([cell_secret]).all(|wrapped| Some(wrapped.kek_id) == self.keks.current);
+        if !is_covering || !has_all_siblings || !uses_current_kek || !self.unpunctured.remove(subject) {
             return false;
-        };
-
-        self.entries.remove(&KeyId::TreeNode(*tree_node));
-        self.unrotated_count -= usize::from(Some(secret.wrapped.kek_id) != self.keks.current);
-        for (tree_node, wrapped) in tree_node.siblings_on_path(secret.leaf).zip(siblings) {
-            self.entries.insert(KeyId::TreeNode(tree_node), KeyEntry { generation: 0, key: Some(*wrapped) });
         }
+
+        let leaf = leaf_of(subject.subject);
+        self.store.destroy(&KeyId::TreeNode(*tree_node));
+        self.used_leaves.remove(leaf);
+        for (sibling, wrapped) in tree_node.siblings_on_path(leaf).zip(siblings) {
+            if sibling.depth <= CELL_DEPTH || self.has_uncovered_use(sibling) {
+                self.store.insert(KeyId::TreeNode(sibling), *wrapped);
+            }
+        }
+        self.store.insert(KeyId::TreeNode(KeyTreeNode::cell(leaf)), *cell_secret);
+        *self.cell_versions.entry(cell_of(leaf)).or_default() += 1;
         true
+    }
+
+    /// Returns `true` if a leaf below `node` may be in use, and no stored node at or below `node` covers it.
+    fn has_uncovered_use(&self, node: KeyTreeNode) -> bool {
+        if !self.used_leaves.may_contain(node) || self.store.secrets.contains_key(&KeyId::TreeNode(node)) {
+            return false;
+        }
+        let next = self.store.secrets.range::<_, KeyId>(KeyId::TreeNode(node)..).next();
+        let has_stored_descendant = matches!(next, Some((KeyId::TreeNode(next), _)) if node.covers(next.first_leaf));
+        !has_stored_descendant || node.children().into_iter().any(|child| self.has_uncovered_use(child))
     }
 
     /// Switches to a new key-encryption key. The first rotation also stores the root of the
@@ -381,30 +460,19 @@ impl SubjectKeys {
         }
         if self.keks.current.is_none() {
             let Some(root) = root.filter(|root| root.kek_id == kek_id) else { return false };
-            self.entries.insert(KeyId::TreeNode(KeyTreeNode::ROOT), KeyEntry { generation: 0, key: Some(root) });
+            self.store.insert(KeyId::TreeNode(KeyTreeNode::ROOT), root);
+        } else {
+            self.store.rotate();
         }
         self.keks.retired.extend(self.keks.current);
         self.keks.current = Some(kek_id);
         self.keks.rotated_rev = control_rev;
-        self.count_unrotated();
         true
     }
 
-    /// Stores keys that have been rewrapped with the current key-encryption key. Each replaces the
-    /// copy that was wrapped with a retired key-encryption key. Returns `true` if any key changed.
+    /// Stores rewrapped bucket keys and secrets. Returns `true` if any of them changed.
     pub(crate) fn rewrap(&mut self, rewrap: &RewrapV1) -> bool {
-        let current = self.keks.current;
-        let mut changed = false;
-        for (id, generation, wrapped) in rewrap.keys.iter().filter(|(_, _, wrapped)| Some(wrapped.kek_id) == current) {
-            let Some(entry) = self.entries.get_mut(id).filter(|entry| entry.generation == *generation) else {
-                continue;
-            };
-            let Some(key) = entry.key.as_mut().filter(|key| Some(key.kek_id) != current) else { continue };
-            *key = *wrapped;
-            self.unrotated_count -= 1;
-            changed = true;
-        }
-        changed
+        self.store.rewrap(rewrap, self.keks.current)
     }
 
     /// Completes up to [`ERASED_PER_LEAF`] erasures after all retired key-encryption keys have been
@@ -421,8 +489,25 @@ impl SubjectKeys {
         if completed.len() == ready_count {
             self.keks.completed_rev = rotated_rev;
             self.keks.retired.clear();
+            self.store.retired_bucket_keys.clear();
+        }
+        self.keks.destroyed_count += completed.len() as u64;
+        for erased in &completed {
+            if erased.subject == SubjectId::of_tenant(erased.subject.tenant) {
+                self.forget_subjects_of(erased.subject.tenant);
+            }
         }
         Some(completed)
+    }
+
+    /// Removes the generations and stored keys of a tenant's subjects, once the tenant's key is destroyed.
+    fn forget_subjects_of(&mut self, tenant: KeyedId) {
+        let is_obsolete = |id: &&SubjectId| id.tenant == tenant && id.subject != tenant;
+        let obsolete: Vec<SubjectId> = self.generations.keys().filter(is_obsolete).copied().collect();
+        for id in obsolete {
+            self.generations.remove(&id);
+            self.store.discard(&KeyId::Subject(id));
+        }
     }
 
     /// Replaces these keys with `newest`, the same partition's keys at a later time. `control_rev`
@@ -432,11 +517,8 @@ impl SubjectKeys {
     /// than `control_rev`. They are lowered, or a future erasure would count as already rotated.
     /// Unfinished erasures start over with another rotation.
     pub(crate) fn adopt(&mut self, newest: &Self, control_rev: ControlRevision) -> Vec<SubjectId> {
-        let erased = newest.entries.iter().filter_map(|(id, entry)| match id {
-            KeyId::Subject(id) if entry.generation > self.key(id).0 => Some(*id),
-            _ => None,
-        });
-        let erased = erased.collect();
+        let is_newly_erased = |(id, generation): &(&SubjectId, &u32)| **generation > self.key(id).0;
+        let erased = newest.generations.iter().filter(is_newly_erased).map(|(id, _)| *id).collect();
         let completed_before = self.keks.completed_rev.min(ControlRevision(control_rev.0.saturating_sub(1)));
 
         *self = newest.clone();
@@ -452,13 +534,6 @@ impl SubjectKeys {
             keks.completed_rev = completed_before;
         }
         erased
-    }
-
-    /// Recomputes `unrotated_count` after a rotation or a snapshot restore.
-    pub(crate) fn count_unrotated(&mut self) {
-        let current = self.keks.current;
-        let keys = self.entries.values().filter_map(|entry| entry.key);
-        self.unrotated_count = keys.filter(|key| Some(key.kek_id) != current).count();
     }
 }
 

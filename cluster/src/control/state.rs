@@ -198,8 +198,7 @@ pub enum ControlCommandV1 {
     },
     /// Deletes a tenant.
     DeleteTenant(deleted_tenants::TenantDeletedV1),
-    /// Destroys the encryption keys of some of a deleted tenant's agents. The agents are processed
-    /// in batches, with one command per batch.
+    /// Removes the key of a deleted tenant's pseudonyms.
     EraseTenant(deleted_tenants::TenantErasedV1),
     /// Adds a network to the block list.
     BlockNetwork {
@@ -284,7 +283,7 @@ impl ControlCommandV1 {
             Self::PutIssuer(spec) => credentials::issuers::put(state, spec),
             Self::RemoveIssuer { name, .. } => credentials::issuers::remove(state, name),
             Self::DeleteTenant(command) => check::tenant_deletion::delete(state, command),
-            Self::EraseTenant(batch) => check::tenant_deletion::erase_batch(state, batch),
+            Self::EraseTenant(erased) => check::tenant_deletion::erase(state, erased),
             Self::BlockNetwork { network, reason } => blocklist::add(state, network, reason),
             Self::UnblockNetwork(network) => blocklist::remove(state, network),
             Self::ResolvePendingHomes(result) => homes::resolve_pending(state, result),
@@ -421,7 +420,7 @@ pub enum EventV1 {
     },
     /// A tenant was deleted.
     TenantDeleted(deleted_tenants::TenantDeletedV1),
-    /// The encryption keys of a batch of a deleted tenant's agents were marked for destruction.
+    /// The key of a deleted tenant's pseudonyms was removed.
     TenantErased(deleted_tenants::TenantErasedV1),
     /// Sets the expiry of a credential that was replaced in a key rotation. This event is produced
     /// only when the cluster is restored from a backup.
@@ -494,9 +493,7 @@ impl EventV1 {
         match self {
             Self::Tenant { spec, .. } => format!("tenant {} configured", spec.tenant),
             Self::TenantDeleted(deletion) => format!("tenant {} deleted", deletion.tenant),
-            Self::TenantErased(batch) => {
-                format!("encryption keys of {} agents in {} marked for destruction", batch.agents.len(), batch.tenant)
-            }
+            Self::TenantErased(erased) => format!("pseudonym key of {} removed", erased.tenant),
             Self::Limit { spec, .. } => format!("limit {} set for {}", spec.id, spec.tenant),
             Self::LimitRemoved { tenant, id, .. } => format!("limit {id} removed from {tenant}"),
             Self::Policy { digest, .. } | Self::PolicyActivated { digest } => {

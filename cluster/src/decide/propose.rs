@@ -280,15 +280,15 @@ impl Batch {
 mod tests {
     use nethical_ledger::command::{ApplyControlV1, HeaderV1};
     use nethical_protocol::control::{ControlUpdate, RevisionedUpdate};
-    use nethical_protocol::ids::{ControlRevision, KeyedId};
+    use nethical_protocol::ids::ControlRevision;
 
     use super::*;
 
     #[test]
     fn large_headers_count_towards_the_size_of_an_entry() {
         let proposal = || {
-            let update = ControlUpdate::TenantErased { tenant: KeyedId::NONE, agents: vec![KeyedId::NONE; 20_000] };
-            let updates = vec![RevisionedUpdate { revision: ControlRevision(1), by: String::new(), update }];
+            let by = "x".repeat(320_000);
+            let updates = vec![RevisionedUpdate { revision: ControlRevision(1), by, update: ControlUpdate::NoOp }];
             let control = ApplyControlV1 { from_rev: ControlRevision(0), to_rev: ControlRevision(1), updates };
             let command = CommandV1 { header: HeaderV1::ApplyControl(control), body: Vec::new() };
             Proposal::new(command, Box::new(|_| {}))

@@ -1,7 +1,6 @@
 //! This node's replica of a partition: its Raft group, state machine and audit log, plus the leader
 //! state while the replica is the leader.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -13,7 +12,7 @@ use nethical_audit_store::{AuditStore, drop_criteria};
 use nethical_env::{self, timeout};
 use nethical_ledger::command::{CommandV1, HeaderV1};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{ControlRevision, NodeId};
+use nethical_protocol::ids::NodeId;
 use nethical_protocol::sometimes;
 use nethical_raft::group::{Group, Leadership};
 
@@ -48,9 +47,6 @@ pub struct PartitionReplica {
     /// Nodes that may still store key-encryption keys that must be destroyed, according to the
     /// leader's latest check.
     pub nodes_with_retired_keks: Mutex<Vec<NodeId>>,
-    /// The read errors of the offloaded segments that stall a tenant's deletion, keyed by the
-    /// revision of the deletion and the index after the segment's last leaf.
-    pub unreadable_segments: Mutex<BTreeMap<(ControlRevision, u64), String>>,
 }
 
 impl PartitionReplica {
@@ -75,7 +71,6 @@ impl PartitionReplica {
             had_leader_at: Mutex::default(),
             leadership_error: Mutex::default(),
             nodes_with_retired_keks,
-            unreadable_segments: Mutex::default(),
         })
     }
 

@@ -7,16 +7,13 @@ use nethical_protocol::api::*;
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::error::{Code, Problem};
 
-use crate::audit::reader::AuditReader;
 use crate::control::state::cache::ControlCache;
 use crate::governance::agents::{Agents, homes};
 use crate::governance::erasure::Erasure;
 use crate::replicas::LocalReplicas;
 use crate::replicas::control_sync::ControlClient;
 use crate::runtime::api::Handlers;
-use crate::runtime::rpc::rpcs;
 use crate::runtime::topology::TopologyWatch;
-use deletion::{RemainingAgentsRequestV1, RemainingAgentsResponseV1};
 
 pub mod deletion;
 
@@ -27,7 +24,6 @@ pub struct Tenants {
     pub control_cache: Arc<ControlCache>,
     pub replicas: Arc<LocalReplicas>,
     pub control: Arc<ControlClient>,
-    pub reader: Arc<AuditReader>,
     pub agents: Arc<Agents>,
     pub erasure: Arc<Erasure>,
 }
@@ -58,9 +54,4 @@ pub fn register(tenants: &Arc<Tenants>, handlers: &mut Handlers) {
             body.tier_ages.map_or(Ok(()), |ages| ages.check())?;
             homes::put_tenant(&tenants.agents, caller, TenantSpec { tenant, ..body }).await
         });
-}
-
-rpcs! {
-    Tenants;
-    117: RemainingAgentsRequestV1 => RemainingAgentsResponseV1;
 }

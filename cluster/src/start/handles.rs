@@ -228,7 +228,7 @@ impl NodeHandles {
                 defaults: shortfall_lookups; }
             notifications = Notifications { uses: env, options, topology, keyring, control_cache, replicas, control,
                 reader, segment_writer, quota; defaults: webhook_limiter; }
-            tenants = Tenants { uses: env, topology, control_cache, replicas, control, reader, agents, erasure; }
+            tenants = Tenants { uses: env, topology, control_cache, replicas, control, agents, erasure; }
             splits = Splits { uses: env, topology, agent_names, replicas, control; defaults: control_state_copies,
                 progress; }
             router = Router { uses: env, options, topology, compile_cache, control_cache, context, replicas, control,
@@ -276,7 +276,6 @@ impl NodeHandles {
         membership::register_rpcs(&self.membership, &mut handlers);
         quota::register_rpcs(&self.quota, &mut handlers);
         notifications::register_rpcs(&self.notifications, &mut handlers);
-        tenants::register_rpcs(&self.tenants, &mut handlers);
         split::register_rpcs(&self.splits, &mut handlers);
         route::register_rpcs(&self.router, &mut handlers);
         stats::register_rpcs(&self.stats, &mut handlers);

@@ -4,7 +4,6 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::LostRecords;
 use crate::control::EraseSpec;
 use crate::schema;
 
@@ -50,16 +49,11 @@ pub struct ErasureView {
     /// - `preview`: this is the result of a dry run, and nothing was erased.
     /// - `pending`: some partitions may still return the data.
     /// - `erasing`: the data can no longer be read, but an encryption key may remain on a disk.
-    /// - `erased`: all encryption keys have been destroyed, except as described for `lost_records`.
+    /// - `erased`: all encryption keys have been destroyed.
     pub state: ErasureState,
     /// Partitions that have not completed the erasure.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub awaiting: Vec<PendingErasureStep>,
-    /// Permanently lost records that a tenant's deletion could not search. If one of the tenant's
-    /// agents appears only in these records, its key was not destroyed, and would decrypt a copy of
-    /// them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub lost_records: Vec<LostRecords>,
     /// Number of audit records that this request makes unreadable. It is a lower bound if
     /// `unsearched_partitions` is not empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -22,7 +22,7 @@
 //! ([`mod@dropped`]).
 //!
 //! The data key, which encrypts one body, and the commitment are computed as follows. The *subject
-//! keys* are the agent's key and, in form 2, the person's key.
+//! keys* are the agent's key, which is bound to its tenant's, and in form 2 the person's key.
 //!
 //! - data key = HKDF(subject keys, "nethical body key 1" ‖ command id)
 //! - salt = HKDF(subject keys, "nethical body salt 1" ‖ command id)

@@ -472,12 +472,13 @@ impl ChargeLeaf {
     }
 }
 
-/// An agent or person whose encryption keys were destroyed.
+/// An agent, person or tenant whose encryption keys were destroyed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ErasedLeaf {
     /// Keyed id of the tenant.
     pub tenant: KeyedId,
-    /// Keyed id of the agent or person.
+    /// Keyed id of the agent or person. It equals `tenant` if the tenant's own key was destroyed, which
+    /// makes the bodies of all its agents unreadable.
     pub subject: KeyedId,
     /// The subject's keys were destroyed for all generations (key versions) below this number. The
     /// number is at least 1.

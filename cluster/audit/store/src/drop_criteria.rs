@@ -19,7 +19,7 @@ use nethical_audit::leaf::LeafV1;
 use nethical_audit::segment::stub::OldestRecord;
 use nethical_ledger::ledger::Ledger;
 use nethical_ledger::retention::Retention;
-use nethical_ledger::subject::SubjectId;
+use nethical_ledger::subject::{DestroyedKeys, SubjectId};
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::probe;
 
@@ -38,9 +38,7 @@ pub fn sweep_interval_ns() -> u64 {
 /// Determines which bodies may be dropped, based on a replica's state at one point in time.
 #[derive(Debug, Clone, Default)]
 pub struct DropCriteria {
-    /// Maps each erased data subject to a key generation. The subject's keys of all lower
-    /// generations have been destroyed.
-    erased_subjects: BTreeMap<SubjectId, u32>,
+    destroyed_keys: DestroyedKeys,
     /// The retention periods, which are evaluated at log time `now_ns`.
     retention: Retention,
     now_ns: u64,
@@ -56,7 +54,7 @@ impl DropCriteria {
         let retention = ledger.retention().clone();
         let now_ns = ledger.now_ns();
         Self {
-            erased_subjects: ledger.subjects().destroyed_generations(),
+            destroyed_keys: ledger.subjects().destroyed_keys(),
             retention,
             now_ns,
             drop_cutoff_ns: now_ns,
@@ -79,9 +77,8 @@ impl DropCriteria {
 
     /// Returns a value that changes whenever the set of droppable bodies may have changed.
     pub fn fingerprint(&self) -> u64 {
-        let generation_sum: u64 =
-            self.erased_subjects.values().map(|first_live_generation| u64::from(*first_live_generation)).sum();
-        generation_sum
+        self.destroyed_keys
+            .count()
             .wrapping_add(self.retention.fingerprint())
             .wrapping_add(self.drop_cutoff_ns / sweep_interval_ns())
     }
@@ -122,8 +119,8 @@ impl DropCriteria {
     /// generations before `first_live_generation` count as destroyed.
     #[cfg(test)]
     pub fn for_tests(tenant: KeyedId, subject: KeyedId, first_live_generation: u32) -> Self {
-        let erased_subjects = BTreeMap::from([(SubjectId { tenant, subject }, first_live_generation)]);
-        Self { erased_subjects, is_current: true, ..Self::default() }
+        let destroyed_keys = DestroyedKeys::of_subject(SubjectId { tenant, subject }, first_live_generation);
+        Self { destroyed_keys, is_current: true, ..Self::default() }
     }
 
     fn has_expired(&self, leaf: &LeafV1, key_ids: Option<BodyKeyIds>, now_ns: u64) -> bool {
@@ -133,9 +130,7 @@ impl DropCriteria {
     fn is_erased(&self, leaf: &LeafV1, key_ids: BodyKeyIds) -> bool {
         let Some((_, tenant, agent)) = leaf.event.slot_tenant_agent() else { return false };
         let is_destroyed = |subject: KeyedId, generation: u32| {
-            self.erased_subjects
-                .get(&SubjectId { tenant, subject })
-                .is_some_and(|first_live_generation| generation < *first_live_generation)
+            self.destroyed_keys.contains(&SubjectId { tenant, subject }, generation)
         };
         is_destroyed(agent, key_ids.generation)
             || key_ids.person.is_some_and(|(person, person_generation)| is_destroyed(person, person_generation))

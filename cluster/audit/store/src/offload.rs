@@ -12,14 +12,12 @@
 //! status reports and metrics about such segments are derived from that list.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
 use std::sync::{OnceLock, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 
 use nethical_audit::body::key_ids;
-use nethical_audit::filter::Filter;
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::retention::retention_class;
 use nethical_audit::segment::search::SearchHeader;
@@ -191,16 +189,6 @@ impl AuditStore {
             Some(SegmentAge { first: segment.first(), next: segment.next, last_ns })
         };
         self.inner.lock().closed.iter().filter_map(age_of).collect()
-    }
-
-    /// Returns the leaf range of the next segment that an ascending search from leaf `from` has to
-    /// download.
-    pub fn next_download(&self, from: u64, filter: &Filter) -> Option<Range<u64>> {
-        let may_match = |segment: &&Arc<ClosedSegment>| {
-            segment.next > from
-                && segment.offloaded.as_ref().is_some_and(|summary| summary.search_header.may_match(filter))
-        };
-        self.inner.lock().closed.iter().find(may_match).map(|segment| segment.first()..segment.next)
     }
 
     /// Lists the offloaded segments that are known to be unreadable, because their file is missing

@@ -14,6 +14,7 @@ use super::expire::Timer;
 use super::{ActivePolicy, Ledger};
 use crate::command::ApplyControlV1;
 use crate::outcome::OutcomeV1;
+use crate::subject::SubjectId;
 
 impl Ledger {
     /// Builds the control state at `revision` from one update for each current item, in the form
@@ -43,7 +44,7 @@ impl Ledger {
         }
         let deleted: Vec<KeyedId> = self.tenants.keys().copied().filter(|id| !later.tenants.contains_key(id)).collect();
         for tenant in deleted {
-            self.delete_tenant(later.control_rev, tenant);
+            self.apply_update(later.control_rev, &ControlUpdate::TenantDeleted(tenant));
         }
         self.copy_control_state(later);
     }
@@ -71,10 +72,16 @@ impl Ledger {
             ControlUpdate::Limit(update) => {
                 self.record_pattern_change(revision, update.tools.has_pattern);
                 let placement = self.tenant(update.tenant).unwrap_or_default();
+                let old = self.quota.limits.get(update.number);
+                if old.is_some_and(|old| old.is_leased && !old.definition.shares_counters_with(update)) {
+                    self.quota.leases.discard_limit(update.number);
+                }
                 self.quota.limits.set(update.clone(), revision, placement);
             }
             ControlUpdate::LimitRemoved(number) => {
-                self.quota.limits.remove(*number);
+                if self.quota.limits.remove(*number).is_some_and(|removed| removed.is_leased) {
+                    self.quota.leases.discard_limit(*number);
+                }
             }
             ControlUpdate::Policy { digest } => {
                 self.policy = Some(ActivePolicy { revision, digest: *digest });
@@ -94,11 +101,9 @@ impl Ledger {
             ControlUpdate::LegalHold(update) => self.retention.place_hold(revision, *update, self.now_ns),
             ControlUpdate::LegalHoldLifted(id) => self.retention.lift_hold(*id, self.now_ns),
             ControlUpdate::Erase { tenant, subject } => self.erase_subject(*tenant, *subject, revision),
-            ControlUpdate::TenantDeleted(tenant) => self.delete_tenant(revision, *tenant),
-            ControlUpdate::TenantErased { tenant, agents } => {
-                for agent in agents {
-                    self.erase_subject(*tenant, *agent, revision);
-                }
+            ControlUpdate::TenantDeleted(tenant) => {
+                self.delete_tenant(revision, *tenant);
+                self.subjects.erase(SubjectId::of_tenant(*tenant), revision);
             }
             ControlUpdate::TenantPolicy(_) => self.patterns_rev = revision,
             ControlUpdate::Channel(id) => self.deliveries.create_cursor(*id, self.next_leaf),

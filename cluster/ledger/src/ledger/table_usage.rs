@@ -74,6 +74,7 @@ impl Ledger {
             Table::AgentApprovals => Fill::of_largest_agent(self.approvals.by_agent(), capacity),
             Table::ApprovedTargets => Fill::of_all_tenants(self.targets.approved.entries.tenants(), capacity),
             Table::ProposedTargets => Fill::of_all_tenants(self.targets.proposed.entries.tenants(), capacity),
+            Table::SubjectKeys => Fill { used: self.subjects.bytes(), capacity, tenant: None },
             Table::RiskProfiles => Fill::of_largest_tenant(self.offenders.entries.tenants(), capacity),
         };
         let tenant = fill.tenant.and_then(tenant_name);

@@ -1,5 +1,5 @@
-//! Looks up the keys that decrypt a stored body: the agent's key, and the person's key if the body
-//! concerns a person.
+//! Looks up the keys that decrypt a stored body: the tenant's key, the agent's key, and the person's key
+//! if the body concerns a person.
 
 use nethical_audit::body::{self, BodyKeyIds};
 use nethical_audit::keys::BodyKeys;
@@ -21,13 +21,13 @@ fn key_ids_of(stored: &[u8]) -> Option<BodyKeyIds> {
     body::key_ids(stored).or_else(|| body::decode_placeholder(stored)?.key_ids())
 }
 
-/// Returns the encrypted secrets from which the agent's key and the person's key are derived.
+/// Returns the encrypted secrets from which the keys of the tenant, the agent and the person are derived.
 /// Returns `None` if the data of the agent or the person was erased, or if the tenant was deleted.
 fn wrapped_secrets(
     replica: &PartitionReplica,
     leaf: &LeafV1,
     key_ids: BodyKeyIds,
-) -> Option<(WrappedSecret, Option<WrappedSecret>)> {
+) -> Option<(WrappedSecret, WrappedSecret, Option<WrappedSecret>)> {
     let (_, tenant, agent) = leaf.event.slot_tenant_agent()?;
     let machine = replica.machine.lock();
     machine.ledger.tenant(tenant)?;
@@ -35,10 +35,11 @@ fn wrapped_secrets(
         let (current, key) = machine.ledger.subjects().key(&SubjectId { tenant, subject });
         key.filter(|_| current == generation)
     };
+    let tenant = secret_of(tenant, 0)?;
     let agent = secret_of(agent, key_ids.generation)?;
     match key_ids.person {
-        None => Some((agent, None)),
-        Some((person, generation)) => Some((agent, Some(secret_of(person, generation)?))),
+        None => Some((tenant, agent, None)),
+        Some((person, generation)) => Some((tenant, agent, Some(secret_of(person, generation)?))),
     }
 }
 
@@ -62,8 +63,6 @@ pub(crate) fn keys_for(
     leaf: &LeafV1,
     key_ids: BodyKeyIds,
 ) -> Result<Option<BodyKeys>, Problem> {
-    let Some((agent, person)) = wrapped_secrets(replica, leaf, key_ids) else { return Ok(None) };
-    let unwrap = |wrapped| encryption::derive_subject_key(&reader.keys, replica.group.id(), &wrapped);
-    let person = person.map(unwrap).transpose()?;
-    Ok(Some(BodyKeys::new(&unwrap(agent)?, person.as_ref())))
+    let Some((tenant, agent, person)) = wrapped_secrets(replica, leaf, key_ids) else { return Ok(None) };
+    encryption::derive_body_keys(&reader.keys, replica.group.id(), &tenant, &agent, person.as_ref()).map(Some)
 }

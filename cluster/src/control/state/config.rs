@@ -120,16 +120,14 @@ impl Config {
                     self.erasing_tenants.insert(deletion.tenant.clone(), tenant);
                 }
             }
-            EventV1::TenantErased(batch) => {
+            EventV1::TenantErased(erased) => {
                 self.deleted_tenants.apply_event(revisioned);
                 // The tenant's keyed ids are HMACs of names under its key. Without the key, the ids
                 // can no longer be linked to the names.
-                if batch.is_last {
-                    self.erasing_tenants.remove(&batch.tenant);
-                    self.log.redact_matching(
-                        |earlier| matches!(earlier, EventV1::Tenant { spec, .. } if spec.tenant == batch.tenant),
-                    );
-                }
+                self.erasing_tenants.remove(&erased.tenant);
+                self.log.redact_matching(
+                    |earlier| matches!(earlier, EventV1::Tenant { spec, .. } if spec.tenant == erased.tenant),
+                );
             }
             EventV1::Limit { number, spec } => {
                 self.limits.insert(*number, Arc::new(spec.clone()));

@@ -1,12 +1,10 @@
 //! Deleted tenants and the progress of their erasure.
 //!
-//! A tenant is deleted in two steps. First, the cluster stops deciding the tenant's actions and
-//! makes its audit records inaccessible. Then the control group's leader finds all of the tenant's
-//! agents that have records (see [`crate::governance::tenants::deletion`]). It requests the destruction of the
-//! keys that encrypt those agents' records, as in the erasure of a single agent. A deleted tenant's
-//! name can never be reused, because old records and proofs refer to it.
+//! A tenant is deleted in two steps. First, the partitions stop deciding the tenant's actions and destroy
+//! the key that encrypts its audit records. Then the control group removes the key of the tenant's
+//! pseudonyms (see [`crate::governance::tenants::deletion`]). A deleted tenant's name can never be reused,
+//! because old records and proofs refer to it.
 
-use nethical_protocol::api::LostRecords;
 use nethical_protocol::ids::{ControlRevision, KeyedId};
 
 use super::table::Table;
@@ -29,20 +27,13 @@ pub struct TenantDeletedV1 {
     pub homes: Vec<String>,
 }
 
-/// A batch of a deleted tenant's agents whose encryption keys must be destroyed.
+/// The removal of the key of a deleted tenant's pseudonyms.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TenantErasedV1 {
     /// Name of the tenant.
     pub tenant: String,
     /// Keyed id of the tenant.
     pub id: KeyedId,
-    /// Keyed ids of the agents.
-    pub agents: Vec<KeyedId>,
-    /// Whether this is the last batch, which means that all agents with records have been found.
-    pub is_last: bool,
-    /// The permanently lost records that could not be searched for agents. Only the last batch lists
-    /// them. They are stored because a later restore may recover them after the search has ended.
-    pub lost_records: Vec<LostRecords>,
 }
 
 /// The state of a deleted tenant.
@@ -52,11 +43,8 @@ pub struct DeletedTenant {
     pub revision: ControlRevision,
     /// The deletion event.
     pub event: TenantDeletedV1,
-    /// Revision that recorded the last batch of the tenant's agents, or `None` while more agents
-    /// may still be found.
-    pub last_batch_revision: Option<ControlRevision>,
-    /// The permanently lost records that could not be searched for agents.
-    pub lost_records: Vec<LostRecords>,
+    /// Revision that removed the key of the tenant's pseudonyms, or `None` if it still exists.
+    pub erased_revision: Option<ControlRevision>,
 }
 
 /// The deleted tenants, keyed by name.
@@ -69,18 +57,12 @@ impl DeletedTenants {
         let revision = event.revision;
         match &event.event {
             EventV1::TenantDeleted(event) => {
-                let deleted = DeletedTenant {
-                    revision,
-                    event: event.clone(),
-                    last_batch_revision: None,
-                    lost_records: Vec::new(),
-                };
+                let deleted = DeletedTenant { revision, event: event.clone(), erased_revision: None };
                 self.0.insert(event.tenant.clone(), deleted);
             }
-            EventV1::TenantErased(batch) => {
-                if let Some(deleted) = self.0.get_mut(&batch.tenant) {
-                    deleted.last_batch_revision = batch.is_last.then_some(revision);
-                    deleted.lost_records.clone_from(&batch.lost_records);
+            EventV1::TenantErased(erased) => {
+                if let Some(deleted) = self.0.get_mut(&erased.tenant) {
+                    deleted.erased_revision = Some(revision);
                 }
             }
             _ => {}

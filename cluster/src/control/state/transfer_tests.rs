@@ -320,13 +320,7 @@ fn personal_text_and_a_deleted_tenants_key_are_cleared_without_compaction() {
     assert_eq!(is_stored_after(6, tenant("bank", false), reason.as_bytes()), [false; 2]);
 
     let key = wrap(&[7; 32], 1, [0; 12], &[9; 32]);
-    let last = TenantErasedV1 {
-        tenant: "bank".into(),
-        id: KeyedId::NONE,
-        agents: Vec::new(),
-        is_last: true,
-        lost_records: Vec::new(),
-    };
+    let last = TenantErasedV1 { tenant: "bank".into(), id: KeyedId::NONE };
     assert_eq!(is_stored_after(6, tenant("bank", true), &key), [true; 2]);
     assert_eq!(is_stored_after(6, deletion("bank"), &key), [true; 2]);
     assert_eq!(is_stored_after(6, ControlCommandV1::EraseTenant(last), &key), [false; 2]);
@@ -350,7 +344,7 @@ fn a_lagging_partition_receives_an_erasure_after_the_tenants_key_is_destroyed() 
 
     let id = before.tenant("bank").expect("it exists").id;
     let deleted = TenantDeletedV1 { tenant: name(), id, reason: String::new(), at_ns: 0, homes: Vec::new() };
-    let last = TenantErasedV1 { tenant: name(), id, agents: Vec::new(), is_last: true, lost_records: Vec::new() };
+    let last = TenantErasedV1 { tenant: name(), id };
     submit(&mut state, 1, ControlCommandV1::DeleteTenant(deleted));
     submit(&mut state, 1, ControlCommandV1::EraseTenant(last));
     let after = Node::default().caught_up(&state);

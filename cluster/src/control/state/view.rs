@@ -156,7 +156,7 @@ impl ControlView {
         match &event.event {
             EventV1::Tenant { spec, wrapped_key } => self.put_tenant(spec, wrapped_key, keyring).map_err(view_error)?,
             EventV1::TenantDeleted(deletion) => self.delete_tenant(&deletion.tenant),
-            EventV1::TenantErased(batch) if batch.is_last => drop(self.erasing_tenants.remove(&batch.tenant)),
+            EventV1::TenantErased(erased) => drop(self.erasing_tenants.remove(&erased.tenant)),
             EventV1::Limit { .. }
             | EventV1::LimitRemoved { .. }
             | EventV1::Hold { .. }
@@ -531,9 +531,8 @@ impl ControlView {
             }
             EventV1::LegalHoldLifted(lifted) => ControlUpdate::LegalHoldLifted(lifted.id),
             EventV1::TenantDeleted(deletion) => ControlUpdate::TenantDeleted(deletion.id),
-            EventV1::TenantErased(batch) => {
-                ControlUpdate::TenantErased { tenant: batch.id, agents: batch.agents.clone() }
-            }
+            // A partition that was lost and then restored may have skipped the first update.
+            EventV1::TenantErased(erased) => ControlUpdate::TenantDeleted(erased.id),
             EventV1::Quarantine(spec) => {
                 let tenant = if spec.tenant.is_empty() { KeyedId::NONE } else { tenant_id_of(&spec.tenant)? };
                 ControlUpdate::Quarantine(quarantine::to_update(tenant, spec))

@@ -1,5 +1,5 @@
 //! Encrypts the bodies of audit records. Each body is encrypted with the keys of its data subjects:
-//! the agent, and the person that the action is about.
+//! the tenant, the agent, and the person that the action is about.
 //!
 //! A subject's first key is derived from a key tree that the partition stores. Erasing the subject
 //! destroys that key, so a subject that acts again gets a new random key. The command with the
@@ -14,10 +14,12 @@ use std::collections::BTreeMap;
 
 use nethical_audit::body::{self, BodyKeyIds};
 use nethical_audit::keys::BodyKeys;
-use nethical_audit::keys::subject::{derive_descendant, unwrap_subject_key, wrap_subject_key};
+use nethical_audit::keys::subject::{bind_to_tenant, derive_descendant, kek_id, unwrap_subject_key, wrap_subject_key};
 use nethical_ledger::command::ActorKeys;
 use nethical_ledger::ledger::{person_id, subject_id};
-use nethical_ledger::subject::{BodyEncryptionV1, KeyUseV1, SubjectId, SubjectKeys, WrappedKeyV1, WrappedSecret};
+use nethical_ledger::subject::{
+    BodyEncryptionV1, DELETED_GENERATION, KeyUseV1, SubjectId, SubjectKeys, WrappedKeyV1, WrappedSecret,
+};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, KeyedId};
 
@@ -48,6 +50,7 @@ pub struct BodyEncryptor {
 struct StoredKey {
     id: SubjectId,
     generation: u32,
+    tree_version: u32,
     /// `None` if the subject needs a new key.
     secret: Option<WrappedSecret>,
 }
@@ -55,7 +58,7 @@ struct StoredKey {
 impl StoredKey {
     fn read(subjects: &SubjectKeys, id: SubjectId) -> Self {
         let (generation, stored_secret) = subjects.key(&id);
-        Self { id, generation, secret: stored_secret }
+        Self { id, generation, tree_version: subjects.tree_version(&id), secret: stored_secret }
     }
 }
 
@@ -80,7 +83,8 @@ impl BodyEncryptor {
     /// Encrypts a body with the agent's key and, if `person` is given, with that person's key too.
     ///
     /// # Errors
-    /// Returns `not-ready` if this node does not have the partition's key-encryption key yet.
+    /// Returns `not-ready` if this node does not have the partition's key-encryption key yet, and
+    /// `unknown-tenant` if the tenant has been deleted.
     pub fn encrypt(
         &mut self,
         leader_state: &LeaderState,
@@ -90,19 +94,25 @@ impl BodyEncryptor {
     ) -> Result<EncryptedBody, Problem> {
         let agent_id = subject_id(actor);
         let cache_key = (agent_id, person);
-        let (kek_id, stored_agent, stored_person) = {
+        let (kek_id, stored_tenant, stored_agent, stored_person) = {
             let machine = leader_state.machine().lock();
             let subjects = machine.ledger.subjects();
             let stored_person = person.map(|person| StoredKey::read(subjects, person_id(actor, person)));
-            (subjects.current_kek_id(), StoredKey::read(subjects, agent_id), stored_person)
+            let stored_tenant = StoredKey::read(subjects, SubjectId::of_tenant(actor.tenant));
+            (subjects.current_kek_id(), stored_tenant, StoredKey::read(subjects, agent_id), stored_person)
         };
+        if stored_tenant.generation == DELETED_GENERATION {
+            return Err(Problem::new(Code::UnknownTenant, "the tenant has been deleted"));
+        }
         self.evict_if_needed(kek_id, || leader_state.actor_count());
 
+        let (tenant_key, _) = self.subject_key(leader_state, stored_tenant)?;
         let (agent_key, agent_key_use) = self.subject_key(leader_state, stored_agent)?;
         let person_key_and_use = stored_person.map(|stored| self.subject_key(leader_state, stored)).transpose()?;
         let person = person.zip(person_key_and_use);
         let person_key = person.as_ref().map(|(_, (key, _))| key);
-        let keys = self.body_keys.entry(cache_key).or_insert_with(|| Box::new(BodyKeys::new(&agent_key, person_key)));
+        let extract = || Box::new(BodyKeys::new(&bind_to_tenant(&tenant_key, &agent_key), person_key));
+        let keys = self.body_keys.entry(cache_key).or_insert_with(extract);
 
         let person_generation = person.as_ref().map(|(person, (_, key_use))| (*person, key_use.generation));
         let key_ids = BodyKeyIds { generation: agent_key_use.generation, person: person_generation };
@@ -127,7 +137,7 @@ impl BodyEncryptor {
 
     /// Returns a subject's key, and the reference to that key that the command must contain.
     fn subject_key(&mut self, leader_state: &LeaderState, stored: StoredKey) -> Result<([u8; 32], KeyUseV1), Problem> {
-        let StoredKey { id, generation, secret: stored_secret } = stored;
+        let StoredKey { id, generation, tree_version, secret: stored_secret } = stored;
         if self.cached_keys.get(&id).is_some_and(|cached| cached.generation != generation) {
             // The subject has been erased since its key was cached.
             self.cached_keys.remove(&id);
@@ -142,7 +152,7 @@ impl BodyEncryptor {
                 Ok,
             )?;
             self.cache_key(id, CachedKey { generation, wrapped: stored_secret.wrapped, key });
-            return Ok((key, KeyUseV1 { generation, new_key: None }));
+            return Ok((key, KeyUseV1 { generation, tree_version, new_key: None }));
         }
 
         // The replicated state has no key for the subject, so the command must introduce one.
@@ -157,10 +167,10 @@ impl BodyEncryptor {
         // If an earlier command that is still in flight introduced a new key, reuse that key so
         // that the two commands do not conflict.
         if let Some(cached) = cached.filter(|cached| cached.wrapped.kek_id == kek_id) {
-            return Ok((cached.key, KeyUseV1 { generation, new_key: Some(Box::new(cached.wrapped)) }));
+            return Ok((cached.key, KeyUseV1 { generation, tree_version, new_key: Some(Box::new(cached.wrapped)) }));
         }
         let cached = generate_key(&leader_state.context().keys, leader_state.group(), kek_id, generation)?;
-        let key_use = (cached.key, KeyUseV1 { generation, new_key: Some(Box::new(cached.wrapped)) });
+        let key_use = (cached.key, KeyUseV1 { generation, tree_version, new_key: Some(Box::new(cached.wrapped)) });
         self.cache_key(id, cached);
         Ok(key_use)
     }
@@ -191,9 +201,30 @@ pub fn wrap_secret(
     secret: &[u8; 32],
 ) -> Result<WrappedKeyV1, Problem> {
     let kek = keys.kek_store.get(group, kek_id).ok_or_else(missing_kek_error)?;
+    Ok(wrap_with(keys, &kek, secret))
+}
+
+/// Encrypts a secret with a key-encryption key or a bucket key.
+pub fn wrap_with(keys: &EncryptionKeys, wrapping_key: &[u8; 32], secret: &[u8; 32]) -> WrappedKeyV1 {
     let mut nonce = [0; 12];
     keys.env.scope.fill_random(&mut nonce);
-    Ok(WrappedKeyV1 { kek_id, bytes: wrap_subject_key(&kek, nonce, secret) })
+    WrappedKeyV1 { kek_id: kek_id(wrapping_key), bytes: wrap_subject_key(wrapping_key, nonce, secret) }
+}
+
+/// Returns the key material for the bodies of an agent, or of an agent and a person.
+///
+/// # Errors
+/// Returns `not-ready` if this node does not have the key-encryption key.
+pub fn derive_body_keys(
+    keys: &EncryptionKeys,
+    group: GroupId,
+    tenant: &WrappedSecret,
+    agent: &WrappedSecret,
+    person: Option<&WrappedSecret>,
+) -> Result<BodyKeys, Problem> {
+    let derive = |secret| derive_subject_key(keys, group, secret);
+    let person = person.map(derive).transpose()?;
+    Ok(BodyKeys::new(&bind_to_tenant(&derive(tenant)?, &derive(agent)?), person.as_ref()))
 }
 
 /// Returns a subject's key in plaintext. `stored_secret` is either the wrapped key itself, or a
@@ -201,21 +232,30 @@ pub fn wrap_secret(
 ///
 /// # Errors
 /// Returns `not-ready` if this node does not have the key-encryption key.
-pub fn derive_subject_key(
+fn derive_subject_key(
     keys: &EncryptionKeys,
     group: GroupId,
     stored_secret: &WrappedSecret,
 ) -> Result<[u8; 32], Problem> {
-    Ok(derive_descendant(unwrap_secret(keys, group, &stored_secret.wrapped)?, stored_secret.path_bits()))
+    let secret = unwrap_secret(keys, group, &stored_secret.wrapped, stored_secret.bucket_key.as_ref())?;
+    Ok(derive_descendant(secret, stored_secret.path_bits()))
 }
 
-/// Decrypts a secret with the key-encryption key that wrapped it.
+/// Decrypts a secret with `bucket_key`, or else with the key-encryption key that wrapped it.
 ///
 /// # Errors
 /// Returns `not-ready` if this node does not have the key-encryption key.
-pub fn unwrap_secret(keys: &EncryptionKeys, group: GroupId, wrapped: &WrappedKeyV1) -> Result<[u8; 32], Problem> {
-    let kek = keys.kek_store.get(group, wrapped.kek_id).ok_or_else(missing_kek_error)?;
-    unwrap_subject_key(&kek, &wrapped.bytes).ok_or_else(|| {
+pub fn unwrap_secret(
+    keys: &EncryptionKeys,
+    group: GroupId,
+    wrapped: &WrappedKeyV1,
+    bucket_key: Option<&WrappedKeyV1>,
+) -> Result<[u8; 32], Problem> {
+    let wrapping_key = match bucket_key {
+        Some(bucket_key) => unwrap_secret(keys, group, bucket_key, None)?,
+        None => keys.kek_store.get(group, wrapped.kek_id).ok_or_else(missing_kek_error)?,
+    };
+    unwrap_subject_key(&wrapping_key, &wrapped.bytes).ok_or_else(|| {
         Problem::new(
             Code::Internal,
             "cannot encrypt the audit record: the stored key for the record's agent or person cannot be decrypted",

@@ -100,9 +100,13 @@ fn subject_id(key: &AgentKey) -> SubjectId {
 /// Returns the generation of an agent's encryption key, and the key itself. Returns `None` if the
 /// agent's data was erased and the agent has not acted since.
 fn body_keys_of(agents: &Agents, replica: &PartitionReplica, key: &AgentKey) -> Option<(u32, BodyKeys)> {
-    let (generation, wrapped_key) = replica.machine.lock().ledger.subjects().key(&subject_id(key));
-    let unwrapped = encryption::derive_subject_key(&agents.keys, replica.group.id(), &wrapped_key?).ok()?;
-    Some((generation, BodyKeys::new(&unwrapped, None)))
+    let ((_, tenant), (generation, agent)) = {
+        let machine = replica.machine.lock();
+        let subjects = machine.ledger.subjects();
+        (subjects.key(&SubjectId::of_tenant(key.tenant)), subjects.key(&subject_id(key)))
+    };
+    let keys = encryption::derive_body_keys(&agents.keys, replica.group.id(), &tenant?, &agent?, None).ok()?;
+    Some((generation, keys))
 }
 
 /// Returns `true` if a stored name may still be read: the key that encrypted it still exists, and

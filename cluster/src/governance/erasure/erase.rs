@@ -2,12 +2,12 @@
 //! destroying the subject's key.
 //!
 //! Subject keys are derived from the nodes of a key tree. The tree nodes and stored keys are
-//! wrapped with the partition's key-encryption key (KEK). The partition's leader takes four steps:
+//! wrapped with bucket keys, and those with the partition's key-encryption key (KEK). The partition's leader takes four steps:
 //!
 //! 1. It changes the key tree so that the erased subjects' keys can no longer be derived
 //!    (puncturing).
 //! 2. It replaces the KEK with a new one.
-//! 3. It wraps the remaining keys with the new KEK.
+//! 3. It wraps the bucket keys with the new KEK, and the erased subjects' buckets with new bucket keys.
 //! 4. It waits until no replica stores the old KEK.
 //!
 //! The Raft log records which KEKs must be destroyed. This task may stop after any step, because
@@ -30,11 +30,11 @@ use nethical_audit::keys::subject::{derive_descendant, kek_id};
 use nethical_env;
 use nethical_ledger::command::HeaderV1;
 use nethical_ledger::outcome::OutcomeV1;
-use nethical_ledger::subject::{PunctureV1, RewrapV1, RotationV1, WrappedKeyV1};
+use nethical_ledger::subject::{BucketKeyV1, ERASED_PER_LEAF, PunctureV1, RewrapV1, RotationV1, WrappedKeyV1};
 use nethical_protocol::api::{ErasureState, ErasureView, PendingErasureStep};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
-use nethical_protocol::limits::{ERASED_PER_GROUP_FOR_DELETION_MAX, ERASED_PER_GROUP_MAX};
+use nethical_protocol::tables::{Table, TableSpec};
 use nethical_protocol::topology::removal::RemovedPartition;
 use nethical_protocol::{probe, sometimes};
 
@@ -59,7 +59,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const REQUEUE_INTERVAL: Duration = Duration::from_millis(50);
 /// Timeout for a call to another node or for a proposal.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of subject keys that one command rewraps.
+/// Maximum number of secrets, and of existing bucket keys, that one command rewraps.
 const REWRAPPED_MAX: usize = 256;
 
 /// Status text for an erasure whose data is no longer readable, while old key-encryption keys still
@@ -101,21 +101,25 @@ fn current_kek_id(replica: &PartitionReplica) -> Option<u64> {
 /// Takes the next step in the module documentation's list. A follower only fetches and destroys its
 /// own copies of keys. Returns `Requeue` if more work may remain.
 async fn reconcile(erasure: &Arc<Erasure>, replica: &Arc<PartitionReplica>) -> Result<ReconcileResult, Problem> {
-    let fetch_result = fetch_missing_key(erasure, replica).await?;
+    let fetch_result = fetch_missing_keys(erasure, replica).await?;
     destroy_retired_keks(erasure, replica).await?;
 
     let Some(leader_state) = replica.leader_state() else { return Ok(fetch_result) };
     while puncture(erasure, replica, &leader_state).await? {}
-    let (needs_rotation, needs_rewrap, retired) = {
+    let (needs_rotation, retired) = {
         let machine = replica.machine.lock();
         let subjects = machine.ledger.subjects();
-        (subjects.needs_rotation(), !subjects.unrotated_keys(None, 1).is_empty(), subjects.retired_kek_ids().to_vec())
+        (subjects.needs_rotation(), subjects.retired_kek_ids().to_vec())
     };
     if needs_rotation {
         rotate_key(erasure, replica, &leader_state).await?;
-    } else if needs_rewrap {
-        rewrap(erasure, replica, &leader_state).await?;
-    } else if !retired.is_empty() {
+        return Ok(ReconcileResult::Requeue);
+    }
+
+    while rewrap(erasure, replica, &leader_state).await? {}
+    if !retired.is_empty() {
+        // This node can confirm only once its own copies are gone.
+        destroy_retired_keks(erasure, replica).await?;
         confirm_destruction(erasure, replica, &leader_state, retired).await?;
     } else {
         replica.nodes_with_retired_keks.lock().clear();
@@ -124,31 +128,48 @@ async fn reconcile(erasure: &Arc<Erasure>, replica: &Arc<PartitionReplica>) -> R
     Ok(ReconcileResult::Requeue)
 }
 
-/// If this node is missing the current key-encryption key, fetches the key from another node and
-/// stores it durably.
-async fn fetch_missing_key(erasure: &Erasure, replica: &PartitionReplica) -> Result<ReconcileResult, Problem> {
+/// Fetches the key-encryption keys that this node needs and lacks from other nodes, and stores them durably.
+async fn fetch_missing_keys(erasure: &Erasure, replica: &PartitionReplica) -> Result<ReconcileResult, Problem> {
     let group = replica.group.id();
-    let Some(current_kek) = current_kek_id(replica) else { return Ok(ReconcileResult::Idle) };
-    if erasure.keys.kek_store.get(group, current_kek).is_some() {
-        return Ok(ReconcileResult::Idle);
+    let is_missing = |id: &u64| erasure.keys.kek_store.get(group, *id).is_none();
+    if let Some(current_kek) = current_kek_id(replica).filter(is_missing) {
+        if !fetch_key(erasure, group, current_kek).await? {
+            return Err(Problem::new(Code::NotReady, "no reachable node has the partition's key-encryption key"));
+        }
+        return Ok(ReconcileResult::Requeue);
     }
-    for node in erasure.topology.other_replica_nodes(group) {
-        let response = call(erasure, node, &KekRequestV1::Get { group: group.0, kek_id: current_kek }).await;
-        if let Some(KekResponseV1::Key { sequence, key }) = response
-            && kek_id(&key) == current_kek
-        {
-            sometimes!(true, "a replica fetched a key-encryption key that it lacked");
-            erasure
-                .keys
-                .kek_store
-                .put(KeyEncryptionKey { group: group.0, sequence, key })
-                .await
-                .map_err(key_store_error)?;
-            nethical_env::fault_point(&*erasure.env.clock, "ring.fetched").await;
-            return Ok(ReconcileResult::Requeue);
+
+    // A new leader must rewrap the secrets that are wrapped with a retired key, which it may have missed as a
+    // follower. Only the leader fetches one. A follower's state can be so old that the key is already due to be
+    // destroyed, and its destruction confirmed.
+    let needed_keks = {
+        let machine = replica.machine.lock();
+        let subjects = machine.ledger.subjects();
+        if subjects.may_complete_erasures() { Vec::new() } else { subjects.retired_kek_ids().to_vec() }
+    };
+    if replica.leader_state().is_some() {
+        for retired_kek in needed_keks.into_iter().filter(is_missing) {
+            fetch_key(erasure, group, retired_kek).await?;
         }
     }
-    Err(Problem::new(Code::NotReady, "no reachable node has the partition's key-encryption key"))
+    Ok(ReconcileResult::Idle)
+}
+
+/// Fetches and stores one key-encryption key. Returns `false` if no reachable node has it.
+async fn fetch_key(erasure: &Erasure, group: GroupId, id: u64) -> Result<bool, Problem> {
+    for node in erasure.topology.other_replica_nodes(group) {
+        let response = call(erasure, node, &KekRequestV1::Get { group: group.0, kek_id: id }).await;
+        if let Some(KekResponseV1::Key { sequence, key }) = response
+            && kek_id(&key) == id
+        {
+            sometimes!(true, "a replica fetched a key-encryption key that it lacked");
+            let key = KeyEncryptionKey { group: group.0, sequence, key };
+            erasure.keys.kek_store.put(key).await.map_err(key_store_error)?;
+            nethical_env::fault_point(&*erasure.env.clock, "ring.fetched").await;
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Destroys the old key-encryption keys that this replica's applied state lists.
@@ -194,7 +215,8 @@ async fn puncture(erasure: &Erasure, replica: &PartitionReplica, leader_state: &
 
     // Walk from the tree node down to the subject's key, and keep the sibling at each level. All other
     // keys below the node can be derived from those siblings.
-    let mut secret = encryption::unwrap_secret(&erasure.keys, group, &tree_node.wrapped)?;
+    let mut secret =
+        encryption::unwrap_secret(&erasure.keys, group, &tree_node.wrapped, tree_node.bucket_key.as_ref())?;
     let mut siblings = Vec::new();
     for bit in tree_node.path_bits() {
         siblings.push(encryption::wrap_secret(
@@ -205,7 +227,8 @@ async fn puncture(erasure: &Erasure, replica: &PartitionReplica, leader_state: &
         )?);
         secret = derive_descendant(secret, [bit].into_iter());
     }
-    let puncture = PunctureV1 { subject, tree_node: node_id, siblings };
+    let cell_secret = encryption::wrap_secret(&erasure.keys, group, current_kek, &random_secret(erasure))?;
+    let puncture = PunctureV1 { subject, tree_node: node_id, siblings, cell_secret };
     let (entry, position) = replica.propose(leader_state, HeaderV1::Puncture(puncture), Vec::new(), TIMEOUT).await?;
     Ok(entry.results[position].outcome == OutcomeV1::KeysChanged)
 }
@@ -220,8 +243,7 @@ async fn rotate_key(erasure: &Erasure, replica: &PartitionReplica, leader_state:
     let key = match erasure.keys.kek_store.find_by_sequence(group, sequence) {
         Some(existing) => existing.key,
         None => {
-            let mut key = [0; 32];
-            erasure.env.scope.fill_random(&mut key);
+            let key = random_secret(erasure);
             erasure
                 .keys
                 .kek_store
@@ -265,9 +287,13 @@ fn new_key_tree_root(erasure: &Erasure, replica: &PartitionReplica, id: u64) -> 
     if current_kek_id(replica).is_some() {
         return Ok(None);
     }
-    let mut root_secret = [0; 32];
-    erasure.env.scope.fill_random(&mut root_secret);
-    encryption::wrap_secret(&erasure.keys, replica.group.id(), id, &root_secret).map(Some)
+    encryption::wrap_secret(&erasure.keys, replica.group.id(), id, &random_secret(erasure)).map(Some)
+}
+
+fn random_secret(erasure: &Erasure) -> [u8; 32] {
+    let mut secret = [0; 32];
+    erasure.env.scope.fill_random(&mut secret);
+    secret
 }
 
 /// Returns the sequence number of the current key-encryption key, or 0 if the partition has none
@@ -284,26 +310,49 @@ fn current_kek_sequence(erasure: &Erasure, replica: &PartitionReplica) -> Result
     })
 }
 
-/// Rewraps the remaining subject keys with the current key-encryption key, in batches.
-async fn rewrap(erasure: &Erasure, replica: &PartitionReplica, leader_state: &LeaderState) -> Result<(), Problem> {
+/// Rewraps one batch of bucket keys with the current key-encryption key, and one batch of secrets with the
+/// keys of their buckets. Returns `false` if nothing changed.
+async fn rewrap(erasure: &Erasure, replica: &PartitionReplica, leader_state: &LeaderState) -> Result<bool, Problem> {
     let group = replica.group.id();
-    let mut from = None;
-    loop {
-        let (current_kek, batch) = {
-            let machine = replica.machine.lock();
-            let subjects = machine.ledger.subjects();
-            (subjects.current_kek_id(), subjects.unrotated_keys(from, REWRAPPED_MAX))
-        };
-        let (Some(current_kek), Some((last, ..))) = (current_kek, batch.last()) else { return Ok(()) };
-        from = Some(*last);
-        let mut keys = Vec::with_capacity(batch.len());
-        for (id, generation, wrapped) in &batch {
-            let key = encryption::unwrap_secret(&erasure.keys, group, wrapped)?;
-            keys.push((*id, *generation, encryption::wrap_secret(&erasure.keys, group, current_kek, &key)?));
-        }
-        replica.propose(leader_state, HeaderV1::Rewrap(RewrapV1 { keys }), Vec::new(), TIMEOUT).await?;
-        nethical_env::fault_point(&*erasure.env.clock, "ring.rewrapped").await;
+    let keys = &erasure.keys;
+    let (current_kek, stale_bucket_keys, misplaced) = {
+        let machine = replica.machine.lock();
+        let subjects = machine.ledger.subjects();
+        (subjects.current_kek_id(), subjects.stale_bucket_keys(), subjects.misplaced_secrets(REWRAPPED_MAX))
+    };
+    let Some(current_kek) = current_kek else { return Ok(false) };
+    if stale_bucket_keys.is_empty() && misplaced.is_empty() {
+        return Ok(false);
     }
+
+    let mut command = RewrapV1::default();
+    for (bucket, old) in stale_bucket_keys.into_iter().take(REWRAPPED_MAX) {
+        let key = encryption::unwrap_secret(keys, group, &old.wrapped, None)?;
+        let wrapped = encryption::wrap_secret(keys, group, current_kek, &key)?;
+        command.bucket_keys.push((bucket, BucketKeyV1 { wrapped, ..old }));
+    }
+
+    let mut bucket_keys: BTreeMap<u16, [u8; 32]> = BTreeMap::new();
+    for secret in misplaced {
+        let bucket = secret.id.bucket();
+        let bucket_key = match (bucket_keys.get(&bucket), secret.bucket_key) {
+            (Some(key), _) => *key,
+            (None, Some(stored)) => encryption::unwrap_secret(keys, group, &stored.wrapped, None)?,
+            (None, None) => {
+                let key = random_secret(erasure);
+                let wrapped = encryption::wrap_secret(keys, group, current_kek, &key)?;
+                command.bucket_keys.push((bucket, BucketKeyV1 { id: kek_id(&key), wrapped }));
+                key
+            }
+        };
+        bucket_keys.insert(bucket, bucket_key);
+        let plaintext = encryption::unwrap_secret(keys, group, &secret.wrapped, secret.retired_bucket_key.as_ref())?;
+        command.secrets.push((secret.id, secret.wrapped.nonce(), encryption::wrap_with(keys, &bucket_key, &plaintext)));
+    }
+
+    let (entry, position) = replica.propose(leader_state, HeaderV1::Rewrap(command), Vec::new(), TIMEOUT).await?;
+    nethical_env::fault_point(&*erasure.env.clock, "ring.rewrapped").await;
+    Ok(entry.results[position].outcome == OutcomeV1::KeysChanged)
 }
 
 /// Asks every node that may have the partition's keys whether it still stores an old key-encryption
@@ -360,8 +409,14 @@ async fn confirm_destruction(
         return Ok(());
     }
     nethical_env::fault_point(&*erasure.env.clock, "ring.destroyed").await;
-    replica.propose(leader_state, HeaderV1::CompleteErasures(retired), Vec::new(), TIMEOUT).await?;
-    Ok(())
+    // One command completes only as many erasures as one audit record can list.
+    loop {
+        let command = HeaderV1::CompleteErasures(retired.clone());
+        let (entry, position) = replica.propose(leader_state, command, Vec::new(), TIMEOUT).await?;
+        if !matches!(&entry.results[position].outcome, OutcomeV1::Erased(keys) if keys.len() == ERASED_PER_LEAF) {
+            return Ok(());
+        }
+    }
 }
 
 /// Returns `true` if the leader is querying every node that may have received one of the
@@ -484,22 +539,15 @@ impl ErasuresRequestV1 {
             let machine = replica.machine.lock();
             let state = machine.ledger.erasure_state();
             let retired = machine.ledger.subjects().retired_kek_ids().to_vec();
-            let erased_count = machine.ledger.subjects().erased_count() as u64;
+            let key_bytes = machine.ledger.subjects().bytes() as u64;
             drop(machine);
-            let unreadable = replica
-                .unreadable_segments
-                .lock()
-                .iter()
-                .map(|((deleted_at, _), reason)| (deleted_at.0, reason.clone()))
-                .collect();
             GroupErasureV1 {
                 group: replica.group.id().0,
                 state,
                 awaiting: replica.nodes_with_retired_keks.lock().iter().map(|node| node.0).collect(),
                 in_backup: !retired.is_empty()
                     && !erasure.replicas.backup.has_deleted_keks(replica.group.id(), &retired),
-                erased_count,
-                unreadable,
+                key_bytes,
             }
         };
         ErasuresResponseV1 { groups: led.map(report_of).collect() }
@@ -516,10 +564,9 @@ pub struct PartitionReports {
 }
 
 impl PartitionReports {
-    /// Returns the partitions that have erased at least `erased_max` people and agents.
-    fn full_partitions(&self, erased_max: usize) -> impl Iterator<Item = u32> {
-        let reports = self.open.values().flatten();
-        reports.filter(move |report| report.erased_count >= erased_max as u64).map(|report| report.group)
+    /// Returns `true` if every open partition has applied the control revision.
+    pub(crate) fn have_applied(&self, revision: ControlRevision) -> bool {
+        self.open.values().all(|report| report.as_ref().is_some_and(|report| report.state.control_rev >= revision))
     }
 
     /// Checks that the partitions have room for another erasure. Each erasure permanently enlarges
@@ -531,44 +578,13 @@ impl PartitionReports {
     /// # Errors
     /// Returns `invalid-change` if a partition is full.
     pub(crate) fn check_capacity(&self) -> Result<(), Problem> {
-        let Some(group) = self.full_partitions(ERASED_PER_GROUP_MAX).next() else { return Ok(()) };
-        let detail = format!(
-            "cannot erase more records: partition {group} has reached the maximum of {ERASED_PER_GROUP_MAX} erased \
-             people and agents; the remaining records become unreadable only if their retention period ends"
-        );
+        let table = Table::SubjectKeys;
+        let is_full = |report: &&GroupErasureV1| report.key_bytes >= table.capacity() as u64;
+        let Some(GroupErasureV1 { group, .. }) = self.open.values().flatten().find(is_full) else { return Ok(()) };
+        let TableSpec { effect, .. } = table.spec();
+        let detail =
+            format!("partition {group}: the table `{}` is full, so {effect}; {}", table.as_str(), table.remedy());
         Err(Problem::new(Code::InvalidChange, detail))
-    }
-
-    /// Checks that a tenant's deletion may erase more agents without using the capacity that is
-    /// reserved for individual erasures.
-    ///
-    /// `latest` is the control group's revision. Each revision that a partition has not applied yet is
-    /// assumed to erase `agents_per_revision_max` agents.
-    ///
-    /// # Errors
-    /// Returns `not-ready` if a partition may have reached the limit, or did not respond.
-    pub(crate) fn check_deletion_capacity(
-        &self,
-        latest: ControlRevision,
-        agents_per_revision_max: usize,
-    ) -> Result<(), Problem> {
-        for (group, report) in &self.open {
-            let Some(report) = report else {
-                let detail = format!("partition {group} did not report how many people and agents it has erased");
-                return Err(Problem::new(Code::NotReady, detail));
-            };
-            let erased = report.erased_count;
-            let unapplied_revisions = latest.0.saturating_sub(report.state.control_rev.0);
-            let queued = unapplied_revisions.saturating_mul(agents_per_revision_max as u64);
-            if erased.saturating_add(queued) >= ERASED_PER_GROUP_FOR_DELETION_MAX as u64 {
-                let detail = format!(
-                    "partition {group} has erased {erased} people and agents, and up to {queued} more are queued; \
-                     tenant deletions stop at {ERASED_PER_GROUP_FOR_DELETION_MAX}"
-                );
-                return Err(Problem::new(Code::NotReady, detail));
-            }
-        }
-        Ok(())
     }
 }
 
@@ -615,34 +631,19 @@ pub async fn erasure_views(erasure: Arc<Erasure>, only_id: Option<u64>) -> Vec<E
 /// Returns the progress of a tenant's deletion. The tenant's records are unreadable once every
 /// partition has applied the deletion.
 fn tenant_deletion_view(deletion: &DeletedTenant, reports: &PartitionReports) -> ErasureView {
-    let DeletedTenant { revision, event, last_batch_revision, lost_records } = deletion;
+    let DeletedTenant { revision, event, erased_revision } = deletion;
     let mut awaiting = pending_steps(*revision, reports);
-    awaiting.retain(may_be_readable);
-    let state = match (awaiting.is_empty(), last_batch_revision) {
-        // A partition may not have applied the deletion yet.
-        (false, _) => ErasureState::Pending,
-        // The search for the tenant's agents is still running.
-        (true, None) => {
-            let group = GroupId::CONTROL.0;
-            let step = "the list of the tenant's agents that have records".to_owned();
-            awaiting.push(PendingErasureStep { group, step, nodes: Vec::new() });
-            awaiting.extend(
-                reports.open.values().flatten().filter_map(|report| unreadable_segment_step(*revision, report)),
-            );
-            for group in reports.full_partitions(ERASED_PER_GROUP_FOR_DELETION_MAX) {
-                let step = format!(
-                    "capacity (tenant deletions stop at {ERASED_PER_GROUP_FOR_DELETION_MAX} erased people and agents)"
-                );
-                awaiting.push(PendingErasureStep { group, step, nodes: Vec::new() });
+    let state = if awaiting.iter().any(may_be_readable) {
+        ErasureState::Pending
+    } else {
+        match erased_revision {
+            Some(erased_revision) => awaiting = pending_steps(*erased_revision, reports),
+            None => {
+                let step = "the key of the tenant's pseudonyms to be removed".to_owned();
+                awaiting.push(PendingErasureStep { group: GroupId::CONTROL.0, step, nodes: Vec::new() });
             }
-            awaiting.extend(reports.removed.iter().filter_map(remaining_copy_step));
-            ErasureState::Erasing
         }
-        // All agents are known, so the deletion is complete once their last batch is erased.
-        (true, Some(last_batch_revision)) => {
-            awaiting = pending_steps(*last_batch_revision, reports);
-            if awaiting.is_empty() { ErasureState::Erased } else { ErasureState::Erasing }
-        }
+        if awaiting.is_empty() { ErasureState::Erased } else { ErasureState::Erasing }
     };
     ErasureView {
         id: revision.0,
@@ -653,16 +654,8 @@ fn tenant_deletion_view(deletion: &DeletedTenant, reports: &PartitionReports) ->
         at_ns: event.at_ns,
         state,
         awaiting,
-        lost_records: lost_records.clone(),
         ..ErasureView::default()
     }
-}
-
-/// Describes the first unreadable segment in a partition that stalls the deletion at `revision`.
-fn unreadable_segment_step(revision: ControlRevision, report: &GroupErasureV1) -> Option<PendingErasureStep> {
-    let (_, reason) = report.unreadable.iter().find(|(deleted_at, _)| *deleted_at == revision.0)?;
-    let step = format!("an unreadable audit segment ({reason})");
-    Some(PendingErasureStep { group: report.group, step, nodes: Vec::new() })
 }
 
 /// Returns the progress of an agent's or a person's erasure. It is `pending` while the data may
@@ -726,10 +719,8 @@ fn key_store_error(error: std::io::Error) -> Problem {
 #[cfg(test)]
 mod tests {
     use nethical_ledger::subject;
-    use nethical_protocol::ids::KeyedId;
 
     use super::*;
-    use crate::control::state::deleted_tenants::TenantDeletedV1;
 
     #[test]
     fn an_erasure_is_complete_without_a_lost_partition_only_once_it_has_no_copies() {
@@ -752,60 +743,22 @@ mod tests {
     }
 
     /// Returns the reports of a home whose only partition, number 3, has applied revision 7.
-    fn reports_with(erased_count: usize) -> PartitionReports {
+    fn reports_with(key_bytes: usize) -> PartitionReports {
         let revision = ControlRevision(7);
         let report = GroupErasureV1 {
             group: 3,
             state: subject::ErasureState { control_rev: revision, erased_rev: revision, completed_rev: revision },
             awaiting: Vec::new(),
             in_backup: false,
-            erased_count: erased_count as u64,
-            unreadable: Vec::new(),
+            key_bytes: key_bytes as u64,
         };
         PartitionReports { open: [(3, Some(report))].into(), removed: Vec::new() }
     }
 
     #[test]
     fn only_a_full_partition_refuses_individual_erasures() {
-        assert!(reports_with(ERASED_PER_GROUP_MAX - 1).check_capacity().is_ok());
-        let result = reports_with(ERASED_PER_GROUP_MAX).check_capacity();
+        assert!(reports_with(Table::SubjectKeys.capacity() - 1).check_capacity().is_ok());
+        let result = reports_with(Table::SubjectKeys.capacity()).check_capacity();
         assert!(result.is_err_and(|problem| problem.detail.contains("partition 3")));
-    }
-
-    #[test]
-    fn a_tenant_deletion_leaves_capacity_for_individual_erasures() {
-        let full = reports_with(ERASED_PER_GROUP_FOR_DELETION_MAX);
-        assert!(full.check_deletion_capacity(ControlRevision(7), 10).is_err());
-        assert!(full.check_capacity().is_ok());
-
-        let almost_full = reports_with(ERASED_PER_GROUP_FOR_DELETION_MAX - 20);
-        assert!(almost_full.check_deletion_capacity(ControlRevision(8), 10).is_ok());
-        assert!(almost_full.check_deletion_capacity(ControlRevision(9), 10).is_err(), "queued batches count");
-
-        let unreachable = PartitionReports { open: [(3, None)].into(), removed: Vec::new() };
-        assert!(unreachable.check_deletion_capacity(ControlRevision(7), 10).is_err());
-        assert!(unreachable.check_capacity().is_ok());
-    }
-
-    #[test]
-    fn a_stalled_tenant_deletion_names_the_unreadable_segment() {
-        let revision = ControlRevision(7);
-        let tenant = "bank".to_owned();
-        let event =
-            TenantDeletedV1 { tenant, id: KeyedId([1; 16]), reason: String::new(), at_ns: 0, homes: Vec::new() };
-        let state = subject::ErasureState { control_rev: revision, erased_rev: revision, completed_rev: revision };
-        let unreadable = vec![(5, "another deletion".to_owned()), (7, "audit records 0 to 255".to_owned())];
-        let report =
-            GroupErasureV1 { group: 2, state, awaiting: Vec::new(), in_backup: false, erased_count: 0, unreadable };
-
-        let deletion = DeletedTenant { revision, event, last_batch_revision: None, lost_records: Vec::new() };
-        let view = tenant_deletion_view(
-            &deletion,
-            &PartitionReports { open: [(2, Some(report))].into(), removed: Vec::new() },
-        );
-
-        assert_eq!(view.state, ErasureState::Erasing);
-        let pending = view.awaiting.iter().find(|pending| pending.group == 2).expect("the partition is listed");
-        assert!(pending.step.contains("audit records 0 to 255"), "{pending:?}");
     }
 }

@@ -130,9 +130,6 @@ pub struct GroupErasureV1 {
     pub awaiting: Vec<u64>,
     /// Whether the backup may still contain a key-encryption key that must be destroyed.
     pub in_backup: bool,
-    /// Number of people and agents that the partition has erased, as of `state.control_rev`.
-    pub erased_count: u64,
-    /// The read errors of the offloaded segments that stall a tenant's deletion, each with the
-    /// revision of the deletion.
-    pub unreadable: Vec<(u64, String)>,
+    /// The used capacity of the partition's table `subject_keys`, in bytes.
+    pub key_bytes: u64,
 }

@@ -90,7 +90,7 @@ pub(super) fn erase_tenants(
 ) -> BackupResult<(Vec<u8>, ControlRevision)> {
     let (snapshot, revision) = ControlMachine::edit_snapshot(snapshot, |state| -> BackupResult<ControlRevision> {
         let point = control_view(state, keyring)?;
-        let erased = newest.deleted_tenants().all().filter(|deleted| deleted.last_batch_revision.is_some());
+        let erased = newest.deleted_tenants().all().filter(|deleted| deleted.erased_revision.is_some());
         let commands = erased.flat_map(|deleted| deletion_commands(&point, deleted)).collect();
         let refusal = apply(state, authored_by_cluster(commands), 0).pop();
         refusal.map_or(Ok(state.revision()), |reason| Err(BackupError::Other(reason)))
@@ -98,8 +98,7 @@ pub(super) fn erase_tenants(
     Ok((snapshot, revision?))
 }
 
-/// Returns the commands that delete a tenant in `point`. They list no agents, because a restore
-/// takes the agents' keys from the newest state of each partition.
+/// Returns the commands that delete a tenant in `point`.
 fn deletion_commands(point: &ControlView, deleted: &DeletedTenant) -> Vec<ControlCommandV1> {
     let tenant = &deleted.event.tenant;
     if point.tenant(tenant).is_none() && point.deleted_tenants().get(tenant).is_none() {
@@ -111,14 +110,8 @@ fn deletion_commands(point: &ControlView, deleted: &DeletedTenant) -> Vec<Contro
     let mut commands: Vec<_> =
         tenant_holds.map(|(id, _)| ControlCommandV1::LiftLegalHold { id, by: String::new() }).collect();
     commands.push(ControlCommandV1::DeleteTenant(deleted.event.clone()));
-    if deleted.last_batch_revision.is_some() {
-        commands.push(ControlCommandV1::EraseTenant(TenantErasedV1 {
-            tenant: tenant.clone(),
-            id: deleted.event.id,
-            agents: Vec::new(),
-            is_last: true,
-            lost_records: deleted.lost_records.clone(),
-        }));
+    if deleted.erased_revision.is_some() {
+        commands.push(ControlCommandV1::EraseTenant(TenantErasedV1 { tenant: tenant.clone(), id: deleted.event.id }));
     }
     commands
 }
@@ -352,7 +345,7 @@ mod tests {
         let tenant = "bank".to_owned();
         let event = TenantDeletedV1 { tenant, id, reason: String::new(), at_ns: 0, homes: Vec::new() };
         let revision = ControlRevision(9);
-        let deleted = DeletedTenant { revision, event, last_batch_revision: Some(revision), lost_records: Vec::new() };
+        let deleted = DeletedTenant { revision, event, erased_revision: Some(revision) };
         after(state, deletion_commands(&view(state), &deleted))
     }
 
@@ -381,10 +374,7 @@ mod tests {
         machine.restore(&edited).expect("it decodes");
         let restored = view(&machine.state);
         assert_eq!(restored.revision(), revision);
-        assert_eq!(
-            restored.deleted_tenants().get("bank").and_then(|deleted| deleted.last_batch_revision),
-            Some(revision)
-        );
+        assert_eq!(restored.deleted_tenants().get("bank").and_then(|deleted| deleted.erased_revision), Some(revision));
         assert!(restored.tenant("shop").is_some());
         assert!(updates_after(&restored, pinned_revision).is_some(), "the pinned partitions cannot catch up");
     }
@@ -530,8 +520,6 @@ mod tests {
         let encoded = |state: &ControlState| crate::runtime::cbor::encode(state);
         let restored = restored(&point, &newest);
         assert!(has_key(&encoded(&point)) && !has_key(&encoded(&restored)));
-        assert!(
-            view(&restored).deleted_tenants().get("bank").is_some_and(|deleted| deleted.last_batch_revision.is_some())
-        );
+        assert!(view(&restored).deleted_tenants().get("bank").is_some_and(|deleted| deleted.erased_revision.is_some()));
     }
 }

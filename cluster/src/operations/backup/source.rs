@@ -61,8 +61,7 @@ pub struct ReplicaState {
 }
 
 fn control_summary(machine: &ControlMachine) -> StateSummaryV1 {
-    let cleared_revision =
-        machine.state.deleted_tenants().all().filter_map(|deletion| deletion.last_batch_revision).max();
+    let cleared_revision = machine.state.deleted_tenants().all().filter_map(|deletion| deletion.erased_revision).max();
     StateSummaryV1 {
         position: machine.last_applied,
         tree: machine.cluster_log.size_and_root(),

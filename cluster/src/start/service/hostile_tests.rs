@@ -20,7 +20,6 @@ use crate::governance::holds::messages::{HasActedRequestV1, HeldAgentsRequestV1,
 use crate::governance::quota::messages::{
     LeaseRequestV1, LeaseTotalsRequestV1, RecallRequestV1, SettleRequestV1, SharesRequestV1, UsageRequestV1,
 };
-use crate::governance::tenants::deletion::RemainingAgentsRequestV1;
 use crate::operations::membership::messages::{
     JoinRequestV2, PeerPollRequestV1, PeerPollResponseV1, ReplicasRequestV1,
 };
@@ -64,7 +63,7 @@ fn decode_as_every_type(bytes: &[u8]) {
         crate::operations::membership::messages::ProbeRequestV1,
         crate::operations::membership::messages::ProbeResponseV1, SearchRequestV1, PublishedRequestV1, CoverRequestV1,
         CosignRequestV1, DecryptBodiesRequestV1, KekRequestV1, SigningKeyRequestV1, ReplicasRequestV1, SegmentRequestV1,
-        SegmentPartRequestV1, DryRunRequestV1, RefusalsRequestV1, BansV1, RemainingAgentsRequestV1, BootstrapRecordV1,
+        SegmentPartRequestV1, DryRunRequestV1, RefusalsRequestV1, BansV1, BootstrapRecordV1,
         client::DecideV1, client::DecidedV1, client::ProblemV1, client::SettleV1, client::SettledV1,
         client::IdentifyV1, client::IdentifiedV1,
     );

@@ -147,8 +147,8 @@ pub async fn wait_and_print(
     while view.state != ErasureState::Erased && Instant::now() < deadline {
         spinner.set_message(describe_progress(&view));
         tokio::time::sleep(POLL_INTERVAL).await;
-        let ErasureView { state, awaiting, lost_records, .. } = client.call(GetErasure { id: view.id }).await?;
-        view = ErasureView { state, awaiting, lost_records, ..view };
+        let ErasureView { state, awaiting, .. } = client.call(GetErasure { id: view.id }).await?;
+        view = ErasureView { state, awaiting, ..view };
     }
     spinner.finish_and_clear();
 
@@ -156,7 +156,6 @@ pub async fn wait_and_print(
         print(std::slice::from_ref(&view))?;
         output::print_line(&summary_lines(&view).join("\n"))
     })?;
-    warn_of_unsearched(&view);
 
     // While the state is `pending`, some records may still be readable, which is an error even with
     // `--wait 0`. In `erasing`, only the destruction of keys remains.
@@ -186,21 +185,7 @@ pub async fn list(args: ErasuresArgs, format: Format) -> anyhow::Result<()> {
         None => client.call(ListErasures {}).await?,
     };
     format.print(&erasures, || print(&erasures))?;
-    erasures.iter().for_each(warn_of_unsearched);
     Ok(())
-}
-
-/// Warns on standard error if a tenant's deletion could not search all audit records for agents.
-fn warn_of_unsearched(view: &ErasureView) {
-    if view.lost_records.is_empty() {
-        return;
-    }
-    output::warn_of_lost_records(&view.lost_records);
-    output::eprint_line(&format!(
-        "warning: if tenant {} existed before that restore, the keys of agents that appear only in the lost records \
-         were not destroyed; delete any remaining copies of those records, such as old object versions in the backup",
-        view.tenant
-    ));
 }
 
 fn print(erasures: &[ErasureView]) -> anyhow::Result<()> {

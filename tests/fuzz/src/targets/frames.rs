@@ -216,7 +216,6 @@ fn peer_decoders() -> Vec<Decoder> {
         stats::alarms::AlarmsRequestV1,
         stats::messages::RefusalsRequestV1,
         stats::privacy::bound::BoundedAggregatesRequestV1,
-        tenants::deletion::RemainingAgentsRequestV1,
         upgrade::VersionRequestV1,
     )
 }

@@ -3,8 +3,8 @@
 //!
 //! A subject's first key is derived from the root of the key tree of the subject's Raft group
 //! ([`derive_descendant`]). Later keys are random. All keys are 32 bytes long. In logs and
-//! replicated state, tree nodes and keys are always wrapped with the Raft group's key-encryption
-//! key (KEK). KEKs are stored in a separate file and are replaced after an erasure.
+//! replicated state, tree nodes and keys are always wrapped, directly or through a bucket key, with the
+//! Raft group's key-encryption key (KEK). KEKs are stored in a separate file and are replaced after an erasure.
 //!
 //! This module generates no random numbers and stores no keys.
 
@@ -24,6 +24,8 @@ const EXTRACT_LABEL: &[u8] = b"nethical body keys 1";
 /// Domain separation label for the secrets that [`derive_descendant`] derives in a Raft group's key
 /// tree.
 const KEY_TREE_LABEL: &[u8] = b"nethical seed 1";
+/// Domain separation label for [`bind_to_tenant`].
+const TENANT_LABEL: &[u8] = b"nethical tenant binding 1";
 /// Domain separation label for the ids of key-encryption keys.
 const KEK_LABEL: &[u8] = b"nethical ring key 1";
 
@@ -67,6 +69,12 @@ pub fn derive_descendant(ancestor_secret: [u8; KEY_BYTES], path_bits: impl Itera
     path_bits.fold(ancestor_secret, |secret, bit| {
         Sha256::new_with_prefix(KEY_TREE_LABEL).chain_update([u8::from(bit)]).chain_update(secret).finalize()
     })
+}
+
+/// Returns the key that stands for an agent in [`BodyKeys`]: SHA-256(label ‖ tenant's key ‖ agent's
+/// key). Destroying the tenant's key therefore makes the bodies of all its agents unreadable.
+pub fn bind_to_tenant(tenant: &[u8; KEY_BYTES], agent: &[u8; KEY_BYTES]) -> [u8; KEY_BYTES] {
+    Sha256::new_with_prefix(TENANT_LABEL).chain_update(tenant).chain_update(agent).finalize()
 }
 
 fn wrap_aad(kek: &[u8; KEY_BYTES]) -> Vec<u8> {

@@ -3,6 +3,7 @@
 
 use futures::FutureExt;
 
+use nethical_audit::filter::Filter;
 use nethical_audit::keys::Keyring;
 use nethical_env::InlinePool;
 use nethical_env::clock::RealClock;
@@ -199,16 +200,6 @@ async fn a_search_returns_its_hits_before_it_downloads_a_segment() {
     assert!(old.is_end);
     let actual = recent.hits.iter().chain(&old.hits).map(|hit| hit.leaf_index);
     assert!(actual.eq((0..700_u64).rev().filter(|index| index % 5 == 2)));
-}
-
-#[tokio::test]
-async fn the_next_download_is_an_offloaded_segment_that_may_match() {
-    let (_, store, _) = offloaded().await;
-    let agent = |number| Filter { agent: Some(KeyedId([number; 16])), ..Filter::default() };
-
-    assert_eq!(store.next_download(7, &agent(2)), Some(0..256));
-    assert_eq!(store.next_download(7, &agent(77)), None);
-    assert_eq!(store.next_download(256, &agent(2)), None);
 }
 
 #[tokio::test]

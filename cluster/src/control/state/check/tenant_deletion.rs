@@ -35,16 +35,15 @@ pub(in crate::control::state) fn delete(
     Ok(Some(EventV1::TenantDeleted(TenantDeletedV1 { at_ns: state.now_ns(), homes, ..requested.clone() })))
 }
 
-/// Returns the event that erases another batch of a deleted tenant's agents, or `None` if the last
-/// batch has already been recorded.
-pub(in crate::control::state) fn erase_batch(
+/// Returns the event that removes a deleted tenant's pseudonym key, or `None` if it is already removed.
+pub(in crate::control::state) fn erase(
     state: &ControlState,
-    batch: &TenantErasedV1,
+    erased: &TenantErasedV1,
 ) -> Result<Option<EventV1>, Problem> {
-    match state.deleted_tenants().get(&batch.tenant) {
-        None => Err(invalid(format!("tenant {:?} has not been deleted", batch.tenant))),
-        Some(deleted) if deleted.last_batch_revision.is_some() => Ok(None),
-        Some(_) => Ok(Some(EventV1::TenantErased(batch.clone()))),
+    match state.deleted_tenants().get(&erased.tenant) {
+        None => Err(invalid(format!("tenant {:?} has not been deleted", erased.tenant))),
+        Some(deleted) if deleted.erased_revision.is_some() => Ok(None),
+        Some(_) => Ok(Some(EventV1::TenantErased(erased.clone()))),
     }
 }
 

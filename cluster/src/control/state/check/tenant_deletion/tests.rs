@@ -107,17 +107,12 @@ fn a_legal_hold_prevents_tenant_deletion() {
 }
 
 #[test]
-fn the_tenant_key_is_cleared_when_the_last_agents_are_erased() {
+fn the_tenant_key_is_cleared_in_the_second_step_of_a_deletion() {
     let mut state = initial_state();
-    let erase = |state: &mut ControlState, is_last: bool| {
-        let tenant = "bank".to_owned();
-        let agents = vec![KeyedId([1; 16])];
-        submit(
-            state,
-            ControlCommandV1::EraseTenant(TenantErasedV1 { tenant, id: ID, agents, is_last, lost_records: Vec::new() }),
-        )
+    let erase = |state: &mut ControlState| {
+        submit(state, ControlCommandV1::EraseTenant(TenantErasedV1 { tenant: "bank".to_owned(), id: ID }))
     };
-    assert!(matches!(erase(&mut state, false), ChangeResult::Refused(_)), "it has not ended");
+    assert!(matches!(erase(&mut state), ChangeResult::Refused(_)), "the tenant has not been deleted");
     delete(&mut state, "bank");
     let keys = |state: &ControlState| {
         let of = |event: &RevisionedEventV1| match &event.event {
@@ -126,16 +121,15 @@ fn the_tenant_key_is_cleared_when_the_last_agents_are_erased() {
         };
         state.retained_events().iter().filter_map(of).collect::<Vec<_>>()
     };
-    assert!(matches!(erase(&mut state, false), ChangeResult::Applied(_)));
     assert_eq!(
-        (keys(&state), state.deleted_tenants().get("bank").and_then(|deleted| deleted.last_batch_revision)),
+        (keys(&state), state.deleted_tenants().get("bank").and_then(|deleted| deleted.erased_revision)),
         (vec![1, 1], None)
     );
-    let ChangeResult::Applied(last) = erase(&mut state, true) else { panic!("they are given up") };
+    let ChangeResult::Applied(last) = erase(&mut state) else { panic!("the key is removed") };
     let known = state.deleted_tenants().clone();
-    let deleted = known.get("bank").expect("its end");
-    assert_eq!((keys(&state), deleted.last_batch_revision), (vec![0, 1], Some(last)));
+    let deleted = known.get("bank").expect("it was deleted");
+    assert_eq!((keys(&state), deleted.erased_revision), (vec![0, 1], Some(last)));
     state.compact(last, 0);
     assert_eq!(*state.deleted_tenants(), known);
-    assert!(matches!(erase(&mut state, true), ChangeResult::Unchanged(_)));
+    assert!(matches!(erase(&mut state), ChangeResult::Unchanged(_)));
 }
