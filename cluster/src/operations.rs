@@ -4,5 +4,6 @@
 pub mod backup;
 pub mod cluster_keys;
 pub(crate) mod configuration;
+pub(crate) mod local_settings;
 pub mod membership;
 pub mod upgrade;

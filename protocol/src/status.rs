@@ -88,6 +88,8 @@ pub struct HomeStatus {
     /// of a region. If its nodes are not spread widely enough for that, it survives the largest
     /// failure that it can.
     pub survive: Option<SurvivalGoal>,
+    /// The number of replicas that each partition has once the home can use enough nodes.
+    pub replicas: u32,
     /// The regions that the home's records must stay in. If empty, any region is allowed.
     pub residency: Vec<String>,
     /// Minimum redaction level for actions that are stored in this home.
@@ -123,6 +125,7 @@ impl HomeStatus {
             topology.survival(Some(&name)).to_string()
         };
         Self {
+            replicas: topology.replicas_of(&name) as u32,
             name,
             region,
             survive,

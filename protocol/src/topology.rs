@@ -251,7 +251,7 @@ impl ReplicaPlacement {
 pub struct Topology {
     /// Number of changes applied since bootstrap.
     pub epoch: u64,
-    /// Number of voters that each partition should have.
+    /// Number of voters that each partition should have, unless its home sets another.
     pub replicas: u32,
     /// All current and former members, ordered by id.
     pub members: Vec<Member>,
@@ -767,6 +767,7 @@ impl Topology {
                 self.prune_lost();
             }
             Change::Placed { group, desired } => {
+                self.remember_regions(*group);
                 self.update_placement(*group, |placement| placement.set_desired(desired));
                 self.prune_lost();
             }
@@ -776,6 +777,7 @@ impl Topology {
                 self.update_removed(*group, |removed| removed.storing_nodes.retain(|holder| holder != node));
             }
             Change::Pinned { group, desired } => {
+                self.remember_regions(*group);
                 self.update_placement(*group, |placement| {
                     placement.set_desired(desired);
                     placement.is_pinned = true;

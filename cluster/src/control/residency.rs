@@ -11,8 +11,9 @@
 //! - A query that spans several homes returns results only for the partitions that this node may
 //!   read ([`VisiblePartitions`]), and the response lists the homes that were left out.
 //!
-//! Regions can be added to a residency but never removed. A node with an outdated topology may
-//! therefore refuse a permitted request, but never allows a forbidden one.
+//! A region can be removed from a residency only if it has never had one of the home's replicas. The
+//! nodes that have the data enforce the new residency as soon as they learn of it. Otherwise, a node with
+//! an outdated topology may refuse a permitted request, but never allows a forbidden one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -50,7 +50,6 @@ mod initial_topology;
 mod join;
 mod lag;
 mod leadership;
-pub(crate) mod local_settings;
 pub(crate) mod maintenance;
 mod members;
 pub mod messages;

@@ -27,8 +27,8 @@ operations! {
     /// Change the settings of a home (a named set of partitions).
     ///
     /// The change is recorded in the audit trail, and replicas move automatically. The request is
-    /// refused if it would remove a region in which the home may store data, or if the nodes cannot
-    /// provide the requested fault tolerance.
+    /// refused if the home has stored data outside the new residency, or if the nodes cannot provide
+    /// the requested replicas or fault tolerance.
     ChangeHome: PUT "/v1/homes/{name}" (name: String) body: Json HomeChange, -> HomeStatus, Operate in cluster;
 
     /// Delete a home (a named set of partitions) that no tenant uses.
@@ -54,8 +54,10 @@ pub struct HomeChange {
     pub region: Option<String>,
     /// The failure that the home must tolerate: the loss of a zone or the loss of a region.
     pub survive: Option<SurvivalGoal>,
-    /// The regions that the home's records must stay in. You can add regions but not remove them.
-    /// An empty list allows any region.
+    /// The number of replicas of each partition: 3, 5 or 7.
+    pub replicas: Option<u32>,
+    /// The regions that the home's records must stay in. It must include every region in which they have
+    /// been stored. An empty list allows any region.
     pub residency: Option<Vec<String>>,
     /// The minimum level of redaction for actions stored from now on.
     pub storage_redaction: Option<Redaction>,
@@ -78,6 +80,7 @@ impl HomeChange {
             region: self.region.unwrap_or(old.region),
             allow_unreplicated: self.allow_unreplicated.unwrap_or(old.allow_unreplicated),
             survive: self.survive.or(old.survive),
+            replicas: self.replicas.or(old.replicas),
             residency: self.residency.unwrap_or(old.residency),
             storage_redaction: self.storage_redaction.unwrap_or(old.storage_redaction),
             privacy_mode: self.privacy_mode.unwrap_or(old.privacy_mode),

@@ -34,7 +34,7 @@ impl Topology {
         for ReplicaPlacement { group, home, desired, .. } in &self.groups {
             // Require at most `replicas` nodes. The control group may have more voters
             // than that, but they are allowed to shrink.
-            let needed = desired.len().min(self.replicas as usize);
+            let needed = desired.len().min(self.replicas_of(home));
             let remaining = others.iter().filter(|other| self.may_store(home, **other)).count();
             if remaining < needed && self.may_store(home, node) {
                 let residency = self.home_spec(home).map(|spec| spec.residency.join(" or ")).unwrap_or_default();

@@ -159,7 +159,7 @@ impl Topology {
     /// quorum if the largest region failed. A control group that is confined to one region grows only
     /// if that region has five nodes.
     pub(super) fn desired_voter_count(&self, home: &str) -> usize {
-        let replicas = self.replicas as usize;
+        let replicas = self.replicas_of(home);
         let is_control_group = home.is_empty();
         let may_grow = is_control_group && (3..CONTROL_VOTERS).contains(&replicas);
         if !may_grow {
@@ -190,8 +190,8 @@ impl Topology {
     /// Data residency may leave a home with too few nodes for full replication. Its Raft groups
     /// then need only as many replicas as the allowed regions can host.
     pub fn replication_target(&self, group: GroupId) -> usize {
-        let replicas = self.replicas as usize;
-        let Some(placement) = self.placement(group) else { return replicas };
+        let Some(placement) = self.placement(group) else { return self.replicas as usize };
+        let replicas = self.replicas_of(&placement.home);
         let allowed = self.staying_members().filter(|member| self.may_store(&placement.home, member.node)).count();
         let is_confined = allowed < replicas.min(self.staying_members().count());
         placement.desired.len().max(if is_confined { 1 } else { replicas })

@@ -33,6 +33,9 @@ const NAME_BYTES_MAX: usize = 63;
 const RESIDENCY_REGIONS_MAX: usize = 64;
 /// Minimum number of regions or zones needed to survive the loss of any one of them.
 pub(super) const FAILURE_DOMAINS_MIN: usize = 3;
+/// The numbers of replicas that a home can choose. An even number survives no more failures than the
+/// next smaller one.
+pub(super) const REPLICA_COUNTS: [u32; 3] = [3, 5, 7];
 
 string_enum! {
     /// The largest failure that a home should survive.
@@ -59,6 +62,9 @@ pub struct HomeSpec {
     /// survive the loss of a region. If its nodes are not spread widely enough for that, it
     /// survives the largest failure that it can.
     pub survive: Option<SurvivalGoal>,
+    /// The number of replicas of each partition: 3, 5 or 7. Five replicas survive the loss of any two
+    /// nodes. If absent, the number is that of `cluster.replicas`.
+    pub replicas: Option<u32>,
     /// The regions that the home's records must stay in (data residency). An empty list allows any
     /// region.
     pub residency: Vec<String>,
@@ -105,13 +111,16 @@ pub struct Home {
     /// forgotten when the next partition opens.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub retained_slots: BTreeSet<Slot>,
+    /// The regions in which the home's partitions have had replicas. A residency must include all of them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub former_regions: BTreeSet<String>,
 }
 
 impl Home {
     /// Creates a home that has no partitions yet.
     pub(super) fn new(spec: HomeSpec) -> Self {
-        let (slots, first_partitions, retained_slots) = Default::default();
-        Self { spec, slots, first_partitions, may_grow: true, handoff: None, retained_slots }
+        let (slots, first_partitions, retained_slots, former_regions) = Default::default();
+        Self { spec, slots, first_partitions, may_grow: true, handoff: None, retained_slots, former_regions }
     }
 
     /// Returns the partition that owns `slot`, or `None` if the home has no open partition yet.
@@ -197,6 +206,33 @@ impl Topology {
     /// partitions.
     pub fn home_of(&self, group: GroupId) -> Option<&Home> {
         self.home(&self.placement(group)?.home)
+    }
+
+    /// Returns the number of replicas that each partition of a home should have. For the control group,
+    /// whose home is the empty string, this is the cluster's default.
+    pub fn replicas_of(&self, home: &str) -> usize {
+        self.home_spec(home).and_then(|spec| spec.replicas).unwrap_or(self.replicas) as usize
+    }
+
+    /// Returns every region in which a partition of the home has or has had a replica.
+    pub(super) fn regions_with_records(&self, home: &Home) -> BTreeSet<String> {
+        let mut regions = home.former_regions.clone();
+        for placement in self.groups.iter().filter(|placement| placement.home == home.spec.name) {
+            for node in placement.storing_nodes() {
+                if !regions.contains(self.region(node)) {
+                    regions.insert(self.region(node).to_owned());
+                }
+            }
+        }
+        regions
+    }
+
+    /// Records the regions of a partition's replicas, before a change that may take one away from its node.
+    pub(super) fn remember_regions(&mut self, group: GroupId) {
+        let Some(regions) = self.home_of(group).map(|home| self.regions_with_records(home)) else { return };
+        if let Some(home) = self.home_of_mut(group) {
+            home.former_regions = regions;
+        }
     }
 
     /// Returns the tier schedule of a partition's home. The audit logs of the control group and of
@@ -294,6 +330,7 @@ impl Topology {
         }
         check_topology_name("home", &spec.name)?;
         self.check_region_has_members(&spec.region)?;
+        self.check_replica_count(spec)?;
         self.check_home_settings(spec).map(|()| true)
     }
 
@@ -313,7 +350,8 @@ impl Topology {
     fn is_unreplicated(&self, spec: &HomeSpec) -> bool {
         let allowed = self.staying_members().filter(|member| spec.allows(&member.region)).count();
         allowed < FAILURE_DOMAINS_MIN
-            && self.staying_members().count().min(self.replicas as usize) >= FAILURE_DOMAINS_MIN
+            && self.staying_members().count().min(spec.replicas.unwrap_or(self.replicas) as usize)
+                >= FAILURE_DOMAINS_MIN
     }
 
     /// Checks that a home is replicated like the rest of the cluster, or explicitly allowed not to be.
@@ -334,7 +372,8 @@ impl Topology {
 
     /// Validates a change to a home's settings. Returns `Ok(false)` if the settings are unchanged.
     pub(super) fn check_home_changed(&self, before: &HomeSpec, spec: &HomeSpec) -> Result<bool, String> {
-        let old = &self.expect_home(&spec.name)?.spec;
+        let home = self.expect_home(&spec.name)?;
+        let old = &home.spec;
         if old == spec {
             return Ok(false);
         }
@@ -351,23 +390,55 @@ impl Topology {
             }
         }
 
-        // An empty residency allows every region.
-        let is_narrower = if old.residency.is_empty() {
-            !spec.residency.is_empty()
-        } else {
-            !old.residency.iter().all(|region| spec.allows(region))
-        };
-        if is_narrower {
+        let mut excluded = self.regions_with_records(home);
+        excluded.retain(|region| !spec.allows(region));
+        if !excluded.is_empty() {
             return Err(format!(
-                "cannot remove regions from the data residency of home {}, because records may already be stored \
-                 there: create a new home instead",
-                old.name
+                "the data residency of home {} must include {}, because its records have been stored there: create a \
+                 new home instead",
+                old.name,
+                Vec::from_iter(excluded).join(", ")
             ));
         }
-        // Validate the survival goal only if it or the region changes. An existing goal remains in place even
-        // while there are too few nodes to meet it.
-        let survive = spec.survive.filter(|_| spec.survive != old.survive || is_moved);
+
+        // Validate the number of replicas and the survival goal only if they are affected. Both remain in
+        // place even while there are too few nodes to meet them.
+        let has_new_replicas = spec.replicas != old.replicas;
+        if has_new_replicas {
+            self.check_replica_count(spec)?;
+            self.check_keeps_survival(old, spec)?;
+        }
+        let needs_goal_check = spec.survive != old.survive || is_moved || has_new_replicas;
+        let survive = if needs_goal_check { spec.survive } else { None };
         self.check_home_settings(&HomeSpec { survive, ..spec.clone() }).map(|()| true)
+    }
+
+    /// Checks that a home without a survival goal can still survive the loss of a region with its new number of
+    /// replicas, if it could before.
+    fn check_keeps_survival(&self, old: &HomeSpec, spec: &HomeSpec) -> Result<(), String> {
+        let survives_region_loss = |spec: &HomeSpec| {
+            self.check_survival_goal(&HomeSpec { survive: Some(SurvivalGoal::Region), ..spec.clone() }, None)
+        };
+        if spec.survive.is_some() || survives_region_loss(old).is_err() {
+            return Ok(());
+        }
+        survives_region_loss(spec).map_err(|reason| format!("{reason}; add nodes to the smaller regions first"))
+    }
+
+    /// Checks that a home's own number of replicas is valid, and that it can use that many nodes.
+    fn check_replica_count(&self, spec: &HomeSpec) -> Result<(), String> {
+        let Some(replicas) = spec.replicas else { return Ok(()) };
+        if !REPLICA_COUNTS.contains(&replicas) {
+            return Err(format!("a home can have 3, 5 or 7 replicas, but not {replicas}"));
+        }
+        let allowed = self.staying_members().filter(|member| spec.allows(&member.region)).count();
+        if allowed < replicas as usize {
+            let name = &spec.name;
+            return Err(format!(
+                "home {name} can use only {allowed} nodes, so add nodes before setting {replicas} replicas"
+            ));
+        }
+        Ok(())
     }
 
     /// Checks that a home's tier schedule is valid, and that at least one placement satisfies its
@@ -398,24 +469,37 @@ impl Topology {
         let Some(goal) = spec.survive else { return Ok(()) };
         let allowed =
             self.staying_members().filter(|member| spec.allows(&member.region) && Some(member.node) != excluded);
-        let (domains, region_suffix): (BTreeSet<&str>, String) = match goal {
+        let (node_domains, region_suffix): (Vec<&str>, String) = match goal {
             SurvivalGoal::Region => (allowed.map(|member| member.region.as_str()).collect(), String::new()),
             SurvivalGoal::Zone => {
                 let local = allowed.filter(|member| member.region == spec.region && !member.zone.is_empty());
                 (local.map(|member| member.zone.as_str()).collect(), format!(" of {}", spec.region))
             }
         };
+        let domains: BTreeSet<&str> = node_domains.iter().copied().collect();
         let name = &spec.name;
         let domain_kind = goal.as_str();
         let domain_count = domains.len();
         let refusal = |reason: String| Err(format!("home {name} cannot survive the loss of a {domain_kind}: {reason}"));
-        if (self.replicas as usize) < FAILURE_DOMAINS_MIN {
-            return refusal(format!("partitions have only {} replicas", self.replicas));
+        let replicas = spec.replicas.unwrap_or(self.replicas) as usize;
+        if replicas < FAILURE_DOMAINS_MIN {
+            return refusal(format!("partitions have only {replicas} replicas"));
         }
         if domain_count < FAILURE_DOMAINS_MIN {
             return refusal(format!(
                 "this requires nodes in {FAILURE_DOMAINS_MIN} {domain_kind}s{region_suffix}, but the home can use only \
                  {domain_count}"
+            ));
+        }
+
+        // No domain may have a majority of the replicas. With the cluster's default, a partition has as many
+        // replicas as the nodes allow, which may be fewer.
+        let per_domain_max = replicas / 2;
+        let usable_nodes =
+            |domain: &&str| node_domains.iter().filter(|other| *other == domain).count().min(per_domain_max);
+        if spec.replicas.is_some() && domains.iter().map(usable_nodes).sum::<usize>() < replicas {
+            return refusal(format!(
+                "{replicas} replicas do not fit with at most {per_domain_max} in each {domain_kind}"
             ));
         }
         Ok(())

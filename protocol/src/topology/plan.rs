@@ -142,7 +142,8 @@ impl Topology {
     /// to lead its partitions.
     fn desired_partition_count(&self, spec: &HomeSpec) -> usize {
         let allowed = self.staying_members().filter(|member| spec.allows(&member.region)).count();
-        let is_single = self.is_single_due_to_size(voters_max(allowed, self.replicas as usize));
+        let is_single =
+            self.is_single_due_to_size(voters_max(allowed, spec.replicas.unwrap_or(self.replicas) as usize));
         if is_single { 1 } else { self.leader_candidates(spec).len() }
     }
 
@@ -370,7 +371,7 @@ impl Topology {
         // Agents will migrate to the new partition from the home's other partitions, so the new
         // partition must have at least as many replicas as those partitions.
         let sibling_voters = home_groups.iter().map(|placement| placement.desired.len()).max().unwrap_or(0);
-        let voters_min = voters_max(allowed, self.replicas as usize).max(sibling_voters);
+        let voters_min = voters_max(allowed, spec.replicas.unwrap_or(self.replicas) as usize).max(sibling_voters);
         (desired.len() >= voters_min).then(|| Change::PartitionAdded {
             group: self.next_group,
             home: spec.name.clone(),

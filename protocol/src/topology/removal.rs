@@ -229,6 +229,7 @@ impl Topology {
     /// Replaces a partition's placement with a [`RemovedPartition`], which tracks its remaining
     /// copies.
     fn remove_partition(&mut self, group: GroupId) {
+        self.remember_regions(group);
         let Some(placement) = self.placement(group) else { return };
         let storing_nodes = placement.storing_nodes().filter(|node| !self.has_left(*node)).collect();
         let removed =

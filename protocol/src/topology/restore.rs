@@ -179,7 +179,12 @@ impl Topology {
             if next.check_survival_goal(&spec, None).is_err() {
                 spec.survive = None;
             }
-            next.homes.push(Home { spec, handoff: None, ..home.clone() });
+            next.homes.push(Home {
+                spec,
+                handoff: None,
+                former_regions: self.regions_with_records(home),
+                ..home.clone()
+            });
         }
 
         next.round_trips.clone_from(&self.round_trips);

@@ -31,7 +31,7 @@ pub enum DataOwner {
     Group(GroupId),
 }
 
-/// The first observation of an [`DataOwner`]'s data on a node. Regions are never removed from a
+/// The first observation of an [`DataOwner`]'s data on a node. No workload removes a region from a
 /// home's residency, so if the first observation is allowed, all later ones are allowed too.
 #[derive(Debug, Clone)]
 pub struct ResidencyObservation {

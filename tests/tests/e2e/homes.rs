@@ -84,7 +84,7 @@ fn a_home_is_created_used_and_widened_and_invalid_settings_are_refused_with_a_re
             "cluster home create eu-west-1 --region eu-west-1 --residency EU_GDPR",
             "already exists with different settings",
         ),
-        ("cluster home set eu-west-1 --residency EU_GDPR", "cannot remove regions"),
+        ("cluster home set eu-west-1 --residency EU_GDPR", "must include ap-south-1, us-east-1, because its records"),
         ("cluster home set x --survive region", "are us-east-1, eu-west-1, ap-south-1"),
     ] {
         let (code, _, stderr) = run(&cluster, line);

@@ -14,7 +14,7 @@ use crate::control::state::home_dependents::HomeDependents;
 use crate::operations::backup::repository::{BackupError, BackupResult, GroupBackup, PINS_DIR, Repository};
 use crate::operations::backup::source::{SEGMENTS_DIR, STATE_DIR};
 use crate::operations::backup::{Backups, writer};
-use crate::operations::membership::local_settings::agree_on_backup;
+use crate::operations::local_settings::agree_on_backup;
 use crate::replicas::control_sync::change::submit_change;
 use crate::replicas::control_sync::messages::ControlChangeV1;
 use crate::replicas::leaders::local_control_leader;

@@ -594,6 +594,20 @@ impl Repository {
         Ok(self.group_in(store, group, &key_name))
     }
 
+    /// Returns `true` if a home has no object store of its own, or if the main store still has a backup from
+    /// the time before it got one.
+    pub async fn has_home_in_main_store(&self, topology: &Topology, home: &str) -> BackupResult<bool> {
+        if !self.stores.homes.contains_key(home) {
+            return Ok(true);
+        }
+        for placement in topology.groups.iter().filter(|placement| placement.home == home) {
+            if !self.group_in(&self.stores.main, placement.group, MASTER).data.list("heads").await?.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Returns a handle for each store that may have objects of a removed partition, whose home may no
     /// longer exist. The handles are only for listing and deleting objects.
     pub(super) fn removed_group(&self, group: GroupId, home: &str) -> Vec<GroupBackup> {

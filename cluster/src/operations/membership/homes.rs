@@ -10,7 +10,7 @@ use std::sync::Arc;
 use nethical_protocol::api::{ChangeHome, CreateHome, DeleteHome, HomeList};
 use nethical_protocol::control::ControlAck;
 use nethical_protocol::control::caller::Caller;
-use nethical_protocol::error::Problem;
+use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::status::HomeStatus;
 use nethical_protocol::topology::home::{HomeSpec, SurvivalGoal};
@@ -18,6 +18,7 @@ use nethical_protocol::topology::presets::format_residency;
 use nethical_protocol::topology::{Change, Topology};
 
 use crate::control::state::invalid;
+use crate::operations::backup::repository::Repository;
 use crate::operations::membership::Membership;
 use crate::operations::membership::placements::reachable_nodes;
 use crate::replicas::control_sync::change::commit_topology;
@@ -63,8 +64,30 @@ pub async fn change(
 ) -> Result<HomeStatus, Problem> {
     let old = membership.topology.latest().expect_home(&request.name).map_err(invalid)?.spec.clone();
     let before = Box::new(old.clone());
-    submit_home_change(&membership, &caller, request.body.apply_to(old), |spec| Change::HomeChanged { before, spec })
-        .await
+    let spec = request.body.apply_to(old);
+    check_backup_stays_resident(&membership, &before, &spec).await?;
+    submit_home_change(&membership, &caller, spec, |spec| Change::HomeChanged { before, spec }).await
+}
+
+/// Checks that a new residency does not exclude the main object store, if the home is or was backed up there.
+async fn check_backup_stays_resident(membership: &Membership, old: &HomeSpec, new: &HomeSpec) -> Result<(), Problem> {
+    let Some(repository) = Repository::for_node(&membership.env, &membership.options, &membership.keyring) else {
+        return Ok(());
+    };
+    let region = &repository.location.region;
+    if !old.allows(region) || new.allows(region) {
+        return Ok(());
+    }
+    let uses_main_store = repository.has_home_in_main_store(&membership.topology.latest(), &old.name).await;
+    let unavailable = |error| Problem::new(Code::NotReady, format!("cannot check where the backups are: {error}"));
+    if !uses_main_store.map_err(unavailable)? {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "the data residency of home {} must include backup.region ({region:?}), because its records are backed up \
+         there: correct that setting if the object store is within the residency, or create a new home",
+        old.name
+    )))
 }
 
 /// Deletes a home. The control group refuses this while a tenant uses the home.
@@ -105,8 +128,8 @@ fn home_of_region<'a>(topology: &'a Topology, region: &str) -> Option<&'a HomeSp
 ///
 /// If the region has no home yet, the settings are copied from the first home whose residency
 /// includes the region. Failing that, they are copied from the first home that allows all regions.
-/// The requirement to survive a zone or region failure is not copied, because the region's first
-/// node could not meet it alone.
+/// The number of replicas and the requirement to survive a zone or region failure are not copied, because
+/// the region's first node could not meet them alone.
 pub(super) fn spec_for_new_node(topology: &Topology, region: &str) -> HomeSpec {
     if let Some(recorded) = home_of_region(topology, region) {
         return recorded.clone();
@@ -118,6 +141,7 @@ pub(super) fn spec_for_new_node(topology: &Topology, region: &str) -> HomeSpec {
         name: region.to_owned(),
         region: region.to_owned(),
         survive: None,
+        replicas: None,
         allow_unreplicated: false,
         ..template
     }

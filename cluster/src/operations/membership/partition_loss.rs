@@ -14,8 +14,9 @@ use nethical_protocol::topology::{Change, ReplicaPlacement, Topology};
 
 use crate::control::state::home_dependents::HomeDependents;
 use crate::control::state::invalid;
+use crate::operations::local_settings;
+use crate::operations::membership::Membership;
 use crate::operations::membership::placements::{QuorumLoss, quorum_losses, reachable_nodes};
-use crate::operations::membership::{Membership, local_settings};
 use crate::replicas::leaders::local_control_leader;
 
 /// Maximum number of partitions that a refusal describes.

@@ -23,8 +23,8 @@ pub enum HomeCommand {
     #[command(after_help = "A home determines where its agents' actions are decided and stored. It is a named set of \
         partitions (shards) whose leaders are in one region. The command waits until tenants can use the new home. \
         Every region already has a home with the same name as the region. Create another home for tenants that need \
-        different settings. You can add regions to its --residency later, but you cannot \
-        remove regions. Tier ages that you omit are copied from the region's first home.\n\n\
+        different settings. You can change its --residency later, as long as it includes every region in \
+        which the home's records have been stored. Tier ages that you omit are copied from the region's first home.\n\n\
         Exits with 3 if the region has no nodes, or if the cluster lacks the nodes that the requested settings \
         need.\n\n\
         Examples:\n  nethical cluster home create eu --region eu-west-1 --residency EU_GDPR\n  \
@@ -39,14 +39,15 @@ pub enum HomeCommand {
     },
     /// Change a home's region, allowed regions, fault tolerance, privacy or storage tiers.
     #[command(after_help = "Settings that you omit are unchanged. The change is recorded in the audit trail, and the \
-        cluster moves the home's data to other nodes if the new settings require it. --residency must include all \
-        regions that the home currently allows. The value ANYWHERE removes the data residency restriction \
-        permanently.\n\n\
-        Exits with 3 if the change would remove a region from --residency, or if the cluster lacks the nodes to \
-        tolerate the failure given by --survive.\n\n\
+        cluster moves the home's data to other nodes if the new settings require it. --residency must include \
+        every region in which the home has had a replica, and that of its backup. The value ANYWHERE removes the \
+        restriction.\n\n\
+        Exits with 3 if records have been stored outside the new --residency, or if the cluster lacks the nodes for \
+        --replicas or --survive.\n\n\
         Examples:\n  nethical cluster home set eu --residency EU_GDPR,eu-central-2\n  \
         nethical cluster home set eu --region eu-central-1\n  \
         nethical cluster home set eu-west-1 --survive zone\n  \
+        nethical cluster home set eu-west-1 --replicas 5\n  \
         nethical cluster home set eu-west-1 --warm-after 1d --cold-after 14d")]
     Set {
         /// Move the home's leaders to this region, which its residency must allow.
@@ -80,6 +81,10 @@ pub struct HomeArgs {
     /// the default is the largest outage that the home can survive.
     #[arg(long, value_name = "GOAL", value_parser = one_of(SurvivalGoal::ALL, SurvivalGoal::as_str))]
     survive: Option<SurvivalGoal>,
+    /// Number of replicas of each partition: 3, 5 or 7. Five replicas survive the loss of any two nodes.
+    /// The default is the cluster's `cluster.replicas`.
+    #[arg(long, value_name = "COUNT")]
+    replicas: Option<u32>,
     /// Data residency: the regions that the home's records must stay in. Give region names or
     /// presets such as EU_GDPR, separated by commas.
     #[arg(long, value_name = "REGIONS")]
@@ -114,12 +119,13 @@ pub struct HomeArgs {
 
 impl HomeArgs {
     fn to_change(&self) -> HomeChange {
-        let Self { survive, storage_redaction, privacy_mode, .. } = *self;
+        let Self { survive, replicas, storage_redaction, privacy_mode, .. } = *self;
         let residency = self.residency.as_ref().map(|residency| residency.regions.clone());
         HomeChange {
             region: None,
             allow_unreplicated: self.allow_unreplicated.then_some(true),
             survive,
+            replicas,
             residency,
             storage_redaction,
             privacy_mode,
@@ -207,12 +213,13 @@ async fn delete(name: String, yes: bool, endpoint: &EndpointArgs, format: Format
 
 /// Prints a table of homes.
 pub fn print_homes(homes: &[HomeStatus]) -> anyhow::Result<()> {
-    let header = ["HOME", "REGION", "GOAL", "RESIDENCY", "REDACTION", "PRIVACY", "PARTITIONS", "SURVIVAL"];
+    let header = ["HOME", "REGION", "GOAL", "REPLICAS", "RESIDENCY", "REDACTION", "PRIVACY", "PARTITIONS", "SURVIVAL"];
     let rows = homes.iter().map(|home| {
         row![
             home.name,
             home.region,
             output::or_dash(home.survive.map(SurvivalGoal::as_str)),
+            home.replicas,
             output::or_dash((!home.residency.is_empty()).then(|| format_residency(&home.residency))),
             home.storage_redaction.as_str(),
             home.privacy_mode.as_str(),

@@ -298,12 +298,68 @@ fn no_replica_leaves_its_residency_until_an_administrator_widens_it() {
         before: before.clone(),
         spec: resident(regions)(HomeSpec::for_region("de")),
     };
-    assert!(topology.check(&changed(&["de"])).expect_err("narrower").contains("cannot remove regions"));
+    assert!(topology.check(&changed(&["de"])).expect_err("narrower").contains("must include ie"));
     apply_checked(&mut topology, &changed(&["de", "ie", "us"]));
     assert_eq!(topology.check(&changed(&["de", "ie", "us"])), Ok(false), "a repeat");
     assert!(topology.check(&changed(&["ap", "de", "ie", "us"])).expect_err("stale").contains("another request"));
     settle(&mut topology);
     assert_eq!(regions_of(&topology, "de"), [["de", "ie", "us"]]);
+}
+
+fn home_change(topology: &Topology, home: &str, edit: impl FnOnce(&mut HomeSpec)) -> Change {
+    let before = Box::new(topology.home(home).expect("a home").spec.clone());
+    let mut spec = (*before).clone();
+    edit(&mut spec);
+    Change::HomeChanged { before, spec }
+}
+
+#[test]
+fn a_home_adopts_only_a_residency_that_its_replicas_have_never_left() {
+    let confine = |topology: &Topology| home_change(topology, "eu", |spec| spec.residency = vec!["eu".to_owned()]);
+    let mut topology = cluster(&["eu/a", "eu/b", "eu/c", "us"], resident(&["eu"])).expect("it can be met");
+    let open = home_change(&topology, "eu", |spec| spec.residency.clear());
+    apply_checked(&mut topology, &open);
+    assert_eq!(topology.check(&confine(&topology)), Ok(true), "nothing has moved yet");
+
+    // One replica visits the other region and returns.
+    let group = topology.partitions_of("eu").next().expect("a partition");
+    topology.apply(&Change::Placed { group, desired: [1, 2, 4].map(NodeId).into() });
+    assert!(topology.check(&confine(&topology)).is_err());
+    topology.apply(&Change::Placed { group, desired: [1, 2, 3].map(NodeId).into() });
+    topology.apply(&Change::Wiped { group, node: NodeId(4) });
+    assert!(topology.check(&confine(&topology)).expect_err("it has left").contains("must include us"));
+}
+
+#[test]
+fn five_nodes_survive_any_two_failures_once_their_home_has_five_replicas() {
+    let set_replicas = |topology: &Topology, count| home_change(topology, "eu", |spec| spec.replicas = Some(count));
+    let mut topology = default_cluster(&["eu/a", "eu/b", "eu/c", "eu/a", "eu/b"]);
+    assert!(topology.check(&set_replicas(&topology, 4)).expect_err("even").contains("3, 5 or 7"));
+    assert!(topology.check(&set_replicas(&topology, 7)).expect_err("too many").contains("only 5 nodes"));
+
+    for count in [5, 3] {
+        let change = set_replicas(&topology, count);
+        apply_checked(&mut topology, &change);
+        settle(&mut topology);
+        for placement in &topology.groups {
+            let expected = if placement.group.is_partition() { count as usize } else { 5 };
+            assert_eq!((placement.desired.len(), topology.replication_target(placement.group)), (expected, expected));
+        }
+        assert_eq!(topology.check_leave(NodeId(5)).is_err(), count == 5);
+    }
+}
+
+#[test]
+fn more_replicas_must_not_put_a_majority_into_one_region() {
+    let topology = default_cluster(&["eu/a", "eu/b", "eu/c", "us", "ap"]);
+    let change = home_change(&topology, "eu", |spec| {
+        spec.survive = Some(SurvivalGoal::Region);
+        spec.replicas = Some(5);
+    });
+    assert!(topology.check(&change).expect_err("three in eu").contains("at most 2 in each region"));
+
+    let without_goal = home_change(&topology, "eu", |spec| spec.replicas = Some(5));
+    assert!(topology.check(&without_goal).expect_err("it survives a region now").contains("smaller regions"));
 }
 
 #[test]
