@@ -19,6 +19,7 @@ use nethical_env::Env;
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::topology::restore::ReplacedRecords;
 use nethical_raft::group::{Group, Progress};
 use nethical_raft::wal::Wal;
 
@@ -48,6 +49,8 @@ pub mod split;
 const UNREADABLE_LOGS_MAX: usize = 16;
 /// Retry delay for an action that is refused until an operator has recovered an audit log.
 const LOST_RECORDS_RETRY_MS: u64 = 1_000;
+/// How long `nethical status` warns about records that were replaced with placeholders (one week).
+const REPLACED_RECORDS_WARNING_NS: u64 = 7 * 86_400 * 1_000_000_000;
 
 /// The Raft replicas on this node.
 pub struct LocalReplicas {
@@ -170,8 +173,30 @@ impl LocalReplicas {
         self.audit_stores.read().values().filter_map(|store| store.missing_records()).collect()
     }
 
-    /// Describes each open audit segment on this node that is known to be corrupt. A restart truncates
-    /// such a segment, so the log cannot continue unless its records are available elsewhere.
+    /// Describes the records of this node's audit logs that were recently replaced with placeholders.
+    pub(crate) fn replaced_audit_records(&self) -> Vec<String> {
+        let since_ns = self.env.clock.wall_ns().saturating_sub(REPLACED_RECORDS_WARNING_NS);
+        let topology = self.topology.latest();
+        let mut warnings = Vec::new();
+        for store in self.audit_stores() {
+            let group = store.log().group;
+            let mut count = 0;
+            for ReplacedRecords { records, at_ns } in &topology.replaced_records {
+                if records.partition == group.0 && *at_ns >= since_ns {
+                    count += records.last - records.first + 1;
+                }
+            }
+            if count > 0 {
+                warnings.push(format!(
+                    "partition {group} continues without {count} of its audit records, which were damaged and had no \
+                     other copy; check the disk, and see {RECOVERY_GUIDE}"
+                ));
+            }
+        }
+        warnings
+    }
+
+    /// Describes each open audit segment on this node that is known to be corrupt.
     pub(crate) fn corrupt_open_segments(&self) -> Vec<String> {
         let describe = |store: Arc<AuditStore>| {
             let Damage { first, last, .. } = store.open_segment_damage()?;
@@ -179,8 +204,8 @@ impl LocalReplicas {
             let problem = format!("{group} has corrupt audit records {first} to {last}");
             Some(if self.is_only_replica(group) {
                 format!(
-                    "{ONLY_REPLICA} {problem}, and may make no decisions after a restart; do not restart the node, \
-                     but restore a backup or export the configuration; see {RECOVERY_GUIDE}"
+                    "{ONLY_REPLICA} {problem}, and may recover them from the backup when the node restarts; see \
+                     {RECOVERY_GUIDE}"
                 )
             } else {
                 format!("the replica of partition {problem}; run `nethical audit fsck --status` to follow the repair")

@@ -63,7 +63,7 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
 type TaskFactory = fn(Arc<NodeHandles>) -> BoxFuture<'static, ()>;
 
 /// The supervised background tasks, with the names that are shown to operators.
-const BACKGROUND_TASKS: [(&str, TaskKind, TaskFactory); 29] = [
+const BACKGROUND_TASKS: [(&str, TaskKind, TaskFactory); 30] = [
     ("control-events", TaskKind::Uncancellable, |handles| propagate::run(handles.control.clone()).boxed()),
     ("control-compaction", TaskKind::Cancellable, |handles| compact::run(handles.control.clone()).boxed()),
     ("cluster-keys", TaskKind::Uncancellable, |handles| cluster_keys::run(handles.cluster_keys.clone()).boxed()),
@@ -82,6 +82,7 @@ const BACKGROUND_TASKS: [(&str, TaskKind, TaskFactory); 29] = [
     ("lease-renewal", TaskKind::Cancellable, |handles| lease::run_renewals(handles.quota.clone()).boxed()),
     ("lease-closing", TaskKind::Cancellable, |handles| idle_leases::run(handles.quota.clone()).boxed()),
     ("bans", TaskKind::Cancellable, |handles| gossip::run(handles.ban_sharing.clone()).boxed()),
+    ("audit-recovery", TaskKind::Uncancellable, |handles| backup::only_replica::run(handles.backups.clone()).boxed()),
     ("scrub", TaskKind::Uncancellable, |handles| scrub::run(handles.storage.clone()).boxed()),
     ("warm-tier", TaskKind::Uncancellable, |handles| warm_tier::run(handles.storage.clone()).boxed()),
     ("text-index", TaskKind::Uncancellable, |handles| text_index::run(handles.storage.clone()).boxed()),

@@ -53,7 +53,7 @@ words! {
     }
     EntryKind {
         Decision, Control, HoldPlaced, HoldLifted, EraOpened, ReservationEnded, ApprovalDecided, DenialsRepeated,
-        SubjectsErased, Notice, Charge, TargetsChanged
+        SubjectsErased, Notice, Charge, TargetsChanged, Lost
     }
     LimitPlan { Standard, Premium }
     SortOrder { Desc, Asc }

@@ -30,7 +30,7 @@ use crate::ring::RingNode;
 use crate::version::{ClusterVersion, Release};
 use home::{Handoff, HandoffDecision, Home, HomeSpec, check_topology_name};
 use removal::{FormerHome, RemovedPartition};
-use restore::Restore;
+use restore::{ReplacedRecords, Restore};
 
 mod admin_checks;
 mod diversity;
@@ -275,6 +275,9 @@ pub struct Topology {
     /// The cluster's history of restores from backup, oldest first. Each restore started a new era,
     /// whose number is part of every later decision id.
     pub restores: Vec<Restore>,
+    /// The audit records that have been replaced with placeholders, in the order of their detection.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replaced_records: Vec<ReplacedRecords>,
     /// The cluster version. It never decreases.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub version: ClusterVersion,
@@ -329,6 +332,8 @@ pub enum Change {
         /// The node that deleted the data.
         node: NodeId,
     },
+    /// Records that audit records are replaced with placeholders.
+    RecordsReplaced(Vec<ReplacedRecords>),
     /// Pins a partition to nodes chosen by an administrator. The partition stays on these nodes
     /// until one of them leaves the cluster.
     Pinned {
@@ -599,6 +604,7 @@ impl Topology {
                 Some(removed) => Ok(removed.storing_nodes.contains(node)),
                 None => Ok(self.expect_placement(*group)?.former.contains(node)),
             },
+            Change::RecordsReplaced(ranges) => Ok(ranges.iter().any(|range| !self.was_replaced(&range.records))),
             Change::Pinned { group, desired } => self.check_pinned(self.expect_placement(*group)?, desired),
             Change::Unpinned { group } => Ok(self.expect_placement(*group)?.is_pinned),
             Change::Replaced { node, with } => self.check_replaced(*node, *with),
@@ -775,6 +781,13 @@ impl Topology {
             Change::Wiped { group, node } => {
                 self.update_placement(*group, |placement| placement.former.retain(|former| former != node));
                 self.update_removed(*group, |removed| removed.storing_nodes.retain(|holder| holder != node));
+            }
+            Change::RecordsReplaced(ranges) => {
+                for range in ranges {
+                    if !self.was_replaced(&range.records) {
+                        self.replaced_records.push(*range);
+                    }
+                }
             }
             Change::Pinned { group, desired } => {
                 self.remember_regions(*group);

@@ -303,6 +303,10 @@ fn files_of_kind(disk: &MemoryDisk, kind: &str) -> Vec<String> {
     if kind == crate::plan::fault::WARM {
         return paths.into_iter().filter(|path| file_kind(path) == "audit" && path.ends_with(".warm")).collect();
     }
+    if kind == crate::plan::fault::OPEN_SEGMENT {
+        let segments = paths.into_iter().filter(|path| path.starts_with("audit/00002-") && path.ends_with(".seg"));
+        return Vec::from_iter(segments.max());
+    }
     if kind != "segment" {
         return paths.into_iter().filter(|path| file_kind(path) == kind).collect();
     }

@@ -423,8 +423,12 @@ impl Workload {
         NodeId(rng.random_range(1..=self.known_node_count()))
     }
 
+    /// Picks a node other than `node`, unless that is the only one.
     fn another_node(&self, node: NodeId, rng: &mut ChaCha12Rng) -> NodeId {
         let count = self.known_node_count();
+        if count == 1 {
+            return node;
+        }
         NodeId((node.0 - 1 + rng.random_range(1..count)) % count + 1)
     }
 

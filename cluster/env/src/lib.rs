@@ -24,6 +24,9 @@ pub mod notification_sender;
 pub mod rate_limit;
 pub mod sandbox;
 mod scope;
+mod subdirectory;
+
+pub use subdirectory::Subdirectory;
 
 pub use clock::RealClock;
 pub use scope::Scope;

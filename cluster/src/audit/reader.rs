@@ -267,7 +267,7 @@ impl AuditReader {
         };
         let (bytes, _) = records.records.first().ok_or_else(|| absent().retry_after_ms(200))?;
         let leaf = LeafV1::decode(bytes).map_err(|error| unreadable_record(error.to_string()))?;
-        Ok((leaf, nethical_audit::tree::leaf_hash(bytes)))
+        Ok((leaf, nethical_audit::leaf::stored_leaf_hash(bytes)))
     }
 
     /// Like [`Self::leaf`], but returns `None` if the record is permanently lost.

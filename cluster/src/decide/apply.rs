@@ -87,6 +87,8 @@ pub struct PartitionMachine {
     /// Hashes of the leaves that the entry being applied has created so far.
     new_leaf_hashes: Vec<[u8; 32]>,
     applied_position: watch::Sender<(u64, u64)>,
+    /// `false` if this machine replays a backup. The simulator checks the order of entries only for replicas.
+    pub(crate) is_replica: bool,
 }
 
 impl PartitionMachine {
@@ -108,7 +110,8 @@ impl PartitionMachine {
         let ledger = Ledger::new(log.group.0);
         let appender = LogAppender::new(store);
         let version = AppliedVersion::new(supported);
-        let mut machine = Self { log, ledger, version, appender, new_leaf_hashes: Vec::new(), applied_position };
+        let mut machine =
+            Self { log, ledger, version, appender, new_leaf_hashes: Vec::new(), applied_position, is_replica: true };
         let (first_record, _) = build_record(leaf::first_leaf(LogId { era, ..log }), Bytes::new());
         machine.append(&first_record);
         machine.appender.check_stored_root()?;
@@ -279,7 +282,7 @@ impl Machine for PartitionMachine {
             "partition {}: {leaves} and {ledger_leaves}",
             self.log.group
         );
-        if probe::ENABLED {
+        if probe::ENABLED && self.is_replica {
             let group = u64::from(self.log.group.0);
             let new_leaves = leaves - first_leaf;
             let crc = crc32c::crc32c(payload);

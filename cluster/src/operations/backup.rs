@@ -37,6 +37,7 @@ mod freshness;
 pub mod messages;
 pub mod offline;
 pub(crate) mod offload;
+pub(crate) mod only_replica;
 mod purge;
 mod reapply;
 pub mod repository;

@@ -187,7 +187,7 @@ async fn query_exact(stats: &Arc<Stats>, query: StatsQuery) -> Result<StatsView,
     // A signed report must not present incomplete counts as complete.
     if let Some(lost) = view.lost_records.first() {
         let detail =
-            format!("cannot create the report: {lost}; choose a period that starts at a full hour after the restore");
+            format!("cannot create the report: {lost}; choose a period that starts at a full hour after the loss");
         return Err(Problem::new(Code::MalformedRequest, detail));
     }
     Ok(view)

@@ -342,7 +342,8 @@ async fn verify(args: VerifyArgs, format: Format) -> anyhow::Result<()> {
             verify::verify(&endpoint.connect()?, &args.group, &trusted).await?
         }
     };
-    report.authenticated = report.ok && report.entries > 0 && report.unauthenticated_entries() == 0;
+    report.authenticated =
+        report.ok && report.entries > 0 && report.unauthenticated_entries() == 0 && report.lost_records.is_empty();
     format.print(&report, || print(&report))?;
     output::warn_of_lost_records(&report.lost_records);
 
@@ -354,12 +355,13 @@ async fn verify(args: VerifyArgs, format: Format) -> anyhow::Result<()> {
 
     let incomplete_reason = if !report.missing_partitions.is_empty() {
         format!("partitions {:?} could not be read completely; run `nethical status`", report.missing_partitions)
+    } else if !report.lost_records.is_empty() {
+        "the node reports lost records, and their ranges are not signed. Compare them with the output of the restore, \
+         or with the log of the node that found them damaged"
+            .to_owned()
     } else if !trusted.is_empty() && !report.authenticated {
         "not all records are signed by --key or its successors. A node that crashes leaves its newest records \
          unsigned until it runs again"
-            .to_owned()
-    } else if !report.lost_records.is_empty() {
-        "the node reports lost records, and their ranges are not signed. Compare them with the output of the restore"
             .to_owned()
     } else {
         return Ok(());

@@ -69,7 +69,7 @@ pub fn verify_files(dir: &Path, narrator: &mut Narrator) -> anyhow::Result<()> {
         let description = format!("partition {}, leaf {}: {} ({})", bad.group, bad.leaf_index, bad.reason, bad.segment);
         return narrator.check(false, &description);
     }
-    if !report.ok {
+    if !report.ok || !report.lost_records.is_empty() {
         return narrator.check(false, "the audit trail failed verification");
     }
     let counts = format!(

@@ -213,7 +213,7 @@ pub struct EntryView {
     pub decision_id: DecisionId,
     /// The kind of entry: `decision`, `control`, `hold-placed`, `hold-lifted`, `era-opened`,
     /// `reservation-ended`, `approval-decided`, `denials-repeated`, `subjects-erased`, `notice`,
-    /// `charge` or `targets-changed`.
+    /// `charge`, `targets-changed` or `lost`.
     #[schema(value_type = schema::EntryKind)]
     pub kind: String,
     /// Time of the entry, in nanoseconds since 1970, according to the Raft leader's clock (log

@@ -19,7 +19,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::home::{Home, HomeSpec};
+use super::home::{Home, HomeSpec, REPLICA_COUNTS};
 use super::{ReplicaPlacement, Topology};
 use crate::ids::{DecisionId, GroupId, LogId};
 use crate::limits::CLOCK_ERROR_MS_MAX;
@@ -55,8 +55,17 @@ pub struct Restore {
     pub lost: Vec<LostRecords>,
 }
 
-/// A range of audit records that are permanently lost. They were missing from the backup, and an
-/// operator accepted the loss when restoring the cluster.
+/// Audit records that were corrupt on their only replica, and were replaced with placeholders.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplacedRecords {
+    /// The records.
+    pub records: LostRecords,
+    /// When the loss was detected, in Unix nanoseconds. The records are older than that.
+    pub at_ns: u64,
+}
+
+/// A range of audit records that are permanently lost. Either an operator accepted their loss when restoring
+/// the cluster, or they were corrupt and had no other copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LostRecords {
     /// The partition that the records belonged to.
@@ -67,13 +76,20 @@ pub struct LostRecords {
     pub last: u64,
 }
 
+impl LostRecords {
+    /// Adds one record to `ranges`, and extends the last range if the record follows it.
+    pub fn add(ranges: &mut Vec<Self>, partition: u32, index: u64) {
+        match ranges.last_mut() {
+            Some(range) if range.partition == partition && range.last + 1 == index => range.last = index,
+            _ => ranges.push(Self { partition, first: index, last: index }),
+        }
+    }
+}
+
 impl fmt::Display for LostRecords {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { partition, first, last } = self;
-        write!(
-            formatter,
-            "audit records {first} to {last} of partition {partition} are permanently lost (accepted in a restore)"
-        )
+        write!(formatter, "audit records {first} to {last} of partition {partition} are permanently lost")
     }
 }
 
@@ -143,6 +159,25 @@ impl Topology {
         lost.copied().collect()
     }
 
+    /// Like [`Self::lost_records`], but includes the records that were replaced with placeholders. Results that
+    /// are computed from the audit logs lack all of these.
+    pub fn unreadable_records(&self, groups: &[GroupId], from_ns: u64) -> Vec<LostRecords> {
+        let mut unreadable = self.lost_records(groups, from_ns);
+        for ReplacedRecords { records, at_ns } in &self.replaced_records {
+            if from_ns <= *at_ns && groups.contains(&GroupId(records.partition)) {
+                unreadable.push(*records);
+            }
+        }
+        unreadable
+    }
+
+    /// Returns `true` if all of these records are known to have been replaced with placeholders.
+    pub fn was_replaced(&self, records: &LostRecords) -> bool {
+        self.replaced_records.iter().map(|replaced| replaced.records).any(|known| {
+            known.partition == records.partition && known.first <= records.first && records.last <= known.last
+        })
+    }
+
     /// Returns a copy in which the lost partitions that the backup has are open again, without any
     /// nodes. A restore starts from this topology.
     pub fn with_restorable_partitions(&self) -> Self {
@@ -176,6 +211,10 @@ impl Topology {
         for home in &self.homes {
             let mut spec =
                 HomeSpec { region: self.restored_region(&home.spec, nodes, &next.homes)?, ..home.spec.clone() };
+            if let Some(replicas) = spec.replicas {
+                let usable_nodes = nodes.iter().filter(|node| spec.allows(&node.region)).count() as u32;
+                spec.replicas = REPLICA_COUNTS.into_iter().rfind(|count| *count <= replicas.min(usable_nodes));
+            }
             if next.check_survival_goal(&spec, None).is_err() {
                 spec.survive = None;
             }
@@ -199,6 +238,14 @@ impl Topology {
         next.former_homes.clone_from(&self.former_homes);
         next.removed.clone_from(&self.removed);
         next.removed.iter_mut().for_each(|removed| removed.storing_nodes.clear());
+        for replaced in &self.replaced_records {
+            let LostRecords { partition, first, last } = replaced.records;
+            let recovered = restore.recovered_leaves(GroupId(partition));
+            if first < recovered {
+                let records = LostRecords { partition, first, last: last.min(recovered - 1) };
+                next.replaced_records.push(ReplacedRecords { records, ..*replaced });
+            }
+        }
         next.epoch = self.epoch + 1;
         next.version = self.version;
         next.next_group = self.next_group;
@@ -236,6 +283,10 @@ impl Topology {
             let HomeSpec { name, region, .. } = &new.spec;
             if old.spec.region != *region {
                 changes.push(format!("home {name} has moved from region {} to {region}", old.spec.region));
+            }
+            if let Some(replicas) = old.spec.replicas.filter(|_| old.spec.replicas != new.spec.replicas) {
+                changes
+                    .push(format!("home {name} no longer has {replicas} replicas, because it has too few new nodes"));
             }
 
             let with_old_goal = HomeSpec { survive: old.spec.survive, ..new.spec.clone() };

@@ -292,8 +292,10 @@ pub const DELETABLE_FILE_KINDS: [&str; 3] = ["audit", "segment", "snapshot"];
 pub const WARM: &str = "warm";
 /// File kind for text indexes. These files exist only if a plan enables text search.
 pub const TEXT: &str = "text";
+/// File kind for the open audit segment of the first partition. The kind `audit` includes it.
+pub const OPEN_SEGMENT: &str = "open-segment";
 /// The kinds of files that randomly generated plans never target.
-const SCENARIO_ONLY_FILES: [&str; 2] = [WARM, TEXT];
+const SCENARIO_ONLY_FILES: [&str; 3] = [WARM, TEXT, OPEN_SEGMENT];
 
 impl ScheduledFault {
     /// Returns the time at which the fault ends, in milliseconds since the start of the run.

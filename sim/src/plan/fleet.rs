@@ -109,7 +109,7 @@ impl FleetSpec {
 
     pub(super) fn validate(&self) -> anyhow::Result<()> {
         let node_count = self.regions.len();
-        ensure!((3..=100).contains(&node_count), "the fleet has {node_count} nodes; expected 3 to 100");
+        ensure!((1..=100).contains(&node_count), "the fleet has {node_count} nodes; expected 1 to 100");
         let regions: BTreeSet<&String> = self.regions.iter().collect();
         ensure!(regions.len() <= 10, "the fleet has {} regions; the maximum is 10", regions.len());
         ensure!((1..=100).contains(&self.partitions), "partitions is {}; expected 1 to 100", self.partitions);

@@ -83,7 +83,7 @@ impl PlanBuilder {
             revocation_extension_s: 0,
             spares: 0,
             partitions,
-            replicas: 3,
+            replicas: node_count.min(3),
             heartbeat_ms: 300,
             election_ms: (900, 1_350),
             latency_ms: (0..node_count).map(|from| (0..node_count).map(|to| latency(from, to)).collect()).collect(),

@@ -258,6 +258,23 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
+        name: "bit-rot-in-an-only-replica",
+        description: "Bits flip in the open audit segment of a single node, which must recover the records from its \
+               backup and continue to decide.",
+        expected: Expected::Pass,
+        expected_events: &[FILE_DAMAGED, "an only replica recovered all of its audit records"],
+        bounds: RELAXED_BOUNDS,
+        build: |seed| {
+            // The knob for the cold tier gives the run a backup. No segment fills up or gets that old.
+            PlanBuilder::new(seed, &[1], 1)
+                .seconds(48)
+                .knob("cold.after-ms", 3_600_000)
+                .knob("seal.leaves", 65_536)
+                .repeat_fault(2, 15_000, 12_000, 600, |_| bit_rot(1, "open-segment"))
+                .build()
+        },
+    },
+    Scenario {
         name: "misdirected-audit-write",
         description: "Some sectors of one node's audit segments appear at the wrong offset.",
         expected: Expected::Pass,

@@ -417,10 +417,13 @@ fn slow_a_hung_store_fails_a_restore_and_one_confirmation_restarts_the_cluster()
     assert_eq!(cluster.verdict("other", "read"), "allow");
 }
 
-/// Starts a single node that has lost the audit records of partition 2.
-fn lose_audit_records() -> BackedUpCluster {
+/// Starts a single node whose partition 2 starts from a snapshot, after running the command `damage` in
+/// the directory of that partition's audit log. The backup is removed unless `has_backup` is set.
+fn restart_with_damage(damage: &str, has_backup: bool) -> BackedUpCluster {
     let mut cluster = BackedUpCluster::with_layout(&[1], 1, "--backup $BACKUP", None);
-    assert_eq!(cluster.verdict("other", "read"), "allow");
+    for agent in 0..20 {
+        assert_eq!(cluster.verdict(&format!("agent-{agent}"), "read"), "allow");
+    }
     cluster.complete_backup();
     cluster.machines.kill("zoo");
 
@@ -432,10 +435,57 @@ fn lose_audit_records() -> BackedUpCluster {
     cluster.machines.set_variable("NETHICAL_ENDPOINT", endpoint(&host));
     cluster.machines.start("zoo2", &[1]);
     cluster.wait_until_healthy();
+    cluster.run_ok("nethical hold lift --all && nethical backup status --wait");
+    wait_for("the leaf hashes of the open segment", || {
+        ensure!(cluster.path(&format!("{RESTORED_LOG}/00000000000000000000.hashes")).exists(), "there is no file");
+        Ok(())
+    });
+    // The checkpoint is signed after the hashes are durable.
+    cluster.run_ok("nethical audit verify");
     cluster.machines.kill("zoo2");
-    cluster.run_ok("for file in zoo2/node-1/data/audit/00002-1/*.seg; do : >$file; done");
+
+    cluster.run_ok(&format!("cd {RESTORED_LOG} && {damage}"));
+    if !has_backup {
+        cluster.run_ok("sed -i '/^\\[backup\\]/,/^$/d' zoo2/node-1/config.toml");
+    }
     cluster.machines.start("zoo2", &[1]);
     cluster
+}
+
+const RESTORED_LOG: &str = "zoo2/node-1/data/audit/00002-1";
+/// Overwrites a few bytes of one record in the middle of the segment.
+const DAMAGE_ONE_RECORD: &str = "printf corrupt | dd of=00000000000000000000.seg bs=1 seek=6000 conv=notrunc";
+
+/// Starts a single node that has lost the audit records of partition 2, their hashes and its backup.
+fn lose_audit_records() -> BackedUpCluster {
+    restart_with_damage("rm *.hashes && : >00000000000000000000.seg", false)
+}
+
+#[test]
+fn a_single_node_repairs_a_corrupt_open_segment_from_its_backup() {
+    let cluster = restart_with_damage(DAMAGE_ONE_RECORD, true);
+    cluster.wait_until_healthy();
+    assert_eq!(cluster.verdict("other", "read"), "allow");
+    cluster.run_ok("nethical audit verify");
+}
+
+#[test]
+fn a_single_node_without_a_backup_continues_after_a_corrupt_record_and_verification_shows_the_gap() {
+    let mut cluster = restart_with_damage(DAMAGE_ONE_RECORD, false);
+    cluster.wait_for_output("nethical status", "partition 2 continues without 1 of its audit records");
+    assert_eq!(cluster.verdict("other", "read"), "allow");
+
+    for command in ["nethical audit verify", "nethical audit verify --data zoo2/node-1/data"] {
+        let (code, printed) = cluster.run(command);
+        assert!(code == 10 && printed.contains("of partition 2 are permanently lost"), "{code}: {printed}");
+    }
+    let (_, printed) = cluster.run("nethical audit query --kind decision -o json");
+    assert!(printed.contains("agent-0") && printed.contains("agent-19"), "{printed}");
+
+    // The loss is reported to the tenant, also after a restart.
+    cluster.machines.kill("zoo2");
+    cluster.machines.start("zoo2", &[1]);
+    cluster.wait_for_output("nethical audit query --tenant bank", "of partition 2 are permanently lost");
 }
 
 #[test]
@@ -480,14 +530,17 @@ fn a_corrupt_open_segment_is_repaired_while_the_node_runs() {
 }
 
 #[test]
-fn a_single_node_reports_a_corrupt_open_segment_and_warns_against_a_restart() {
+fn a_single_node_reports_a_corrupt_open_segment_that_it_cannot_repair_while_it_runs() {
     let cluster = BackedUpCluster::with_layout(&[1], 1, "", None);
     corrupt_open_segment(&cluster);
 
     let (code, printed) = cluster.run("nethical audit fsck");
     assert!(code == 10 && printed.contains("no other replica"), "{code}: {printed}");
     let (code, printed) = cluster.run("nethical status");
-    assert!(code == 10 && printed.contains("do not restart") && !printed.contains("add 2 nodes"), "{code}: {printed}");
+    assert!(
+        code == 10 && printed.contains("when the node restarts") && !printed.contains("add 2 nodes"),
+        "{code}: {printed}"
+    );
     assert_eq!(cluster.verdict("other", "read"), "allow");
 }
 
@@ -505,7 +558,7 @@ fn slow_a_single_node_reports_a_corrupt_closed_segment_until_a_copy_is_put_back(
     assert_eq!(code, 10, "{printed}");
     let (code, printed) = cluster.run("nethical status");
     assert!(code == 10 && printed.contains("corrupt audit records in 1 closed segment"), "{code}: {printed}");
-    assert!(!printed.contains("do not restart") && !printed.contains("add 2 nodes"), "{printed}");
+    assert!(!printed.contains("when the node restarts") && !printed.contains("add 2 nodes"), "{printed}");
     assert_eq!(cluster.verdict("other", "read"), "allow");
 
     // Follow the advice in docs/operations/audit-storage.md.

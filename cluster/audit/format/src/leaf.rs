@@ -14,7 +14,7 @@ use nethical_protocol::ids::KeyedId;
 
 pub mod codec;
 
-pub use codec::LeafError;
+pub use codec::{LeafError, stored_leaf_hash};
 
 /// A decoded leaf in version 1 of the format.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,6 +79,12 @@ pub enum LeafEvent {
     Charge(Box<ChargeLeaf>),
     /// Targets were approved or revoked.
     TargetsChanged(Box<TargetsLeaf>),
+    /// Not an event, but a placeholder for a leaf that was damaged on the log's only replica. The Merkle
+    /// tree contains the hash of the original, so a placeholder cannot be proven.
+    Lost {
+        /// The leaf hash of the original.
+        hash: [u8; 32],
+    },
 }
 
 impl LeafEvent {
@@ -94,7 +100,7 @@ impl LeafEvent {
             Self::Notice(notice) => Some((notice.slot, notice.tenant, notice.agent)),
             Self::Charge(charge) => Some((charge.slot, charge.tenant, charge.agent)),
             Self::TargetsChanged(targets) => Some((targets.slot, targets.tenant, targets.agent)),
-            Self::Control { .. } | Self::EraOpened { .. } | Self::SubjectsErased(_) => None,
+            Self::Control { .. } | Self::EraOpened { .. } | Self::SubjectsErased(_) | Self::Lost { .. } => None,
         }
     }
 

@@ -30,6 +30,7 @@ pub fn retention_class(event: &LeafEvent) -> Option<RetentionClass> {
         LeafEvent::Notice(NoticeLeaf { kind: NoticeLeaf::REVEALED, .. }) => Some(RetentionClass::Administrative),
         LeafEvent::Control { .. }
         | LeafEvent::EraOpened { .. }
+        | LeafEvent::Lost { .. }
         | LeafEvent::ReservationClosed(_)
         | LeafEvent::DenialsRepeated(_)
         | LeafEvent::Notice(_)

@@ -26,9 +26,9 @@ use nethical_protocol::limits::{ENTRY_BYTES_MAX, LEAF_BYTES_MAX, SEGMENT_LEAVES_
 use nethical_protocol::probe;
 
 use crate::field::{Field, put};
-use crate::leaf::LeafV1;
+use crate::leaf::{LeafV1, stored_leaf_hash};
 use crate::reader::Reader;
-use crate::tree::{Hash, TILE_LEAVES, leaf_hash};
+use crate::tree::{Hash, TILE_LEAVES};
 
 mod bodies;
 mod check;
@@ -148,7 +148,7 @@ pub struct NewRecord<'a> {
 impl<'a> NewRecord<'a> {
     /// Creates a record from the encoded leaf and body, and computes the leaf's hash.
     pub fn new(leaf: &'a [u8], body: &'a [u8]) -> Self {
-        Self { leaf, body, hash: leaf_hash(leaf), decoded: None }
+        Self { leaf, body, hash: stored_leaf_hash(leaf), decoded: None }
     }
 
     /// Returns the maximum number of bytes that appending this record adds to a segment, including
@@ -301,6 +301,22 @@ fn read_record(bytes: &[u8]) -> Result<(&[u8], &[u8], usize), Corruption> {
         return Err(Corruption::Checksum);
     }
     Ok((leaf, body, RECORD_HEADER_BYTES + leaf_bytes + body_bytes))
+}
+
+/// Returns the leaf and the body of every record with a valid checksum in a damaged segment file. After
+/// invalid bytes, the search continues at each following offset.
+pub fn find_intact_records(mut bytes: &[u8]) -> Vec<(&[u8], &[u8])> {
+    let mut records = Vec::new();
+    while !bytes.is_empty() {
+        match read_record(bytes) {
+            Ok((leaf, body, length)) => {
+                records.push((leaf, body));
+                bytes = &bytes[length..];
+            }
+            Err(_) => bytes = &bytes[1..],
+        }
+    }
+    records
 }
 
 fn record_checksum(lengths: &[u8], leaf: &[u8], body: &[u8]) -> u32 {

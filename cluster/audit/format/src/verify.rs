@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use nethical_protocol::api::LostRecords;
 use nethical_protocol::ids::{KeyedId, LogId};
 
 use crate::body::BodyKeyIds;
@@ -96,6 +97,9 @@ pub struct Report {
     /// Number of expired bodies that are no longer stored.
     #[serde(default)]
     pub bodies_expired: u64,
+    /// The records that were replaced with placeholders. The log is incomplete if there are any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_records: Vec<LostRecords>,
     /// The partition checkpoints in the cluster log, if the cluster log was among the verified
     /// logs. They have not yet been compared with the partitions' logs.
     #[serde(skip)]
@@ -117,6 +121,7 @@ impl Report {
         self.bodies_erased += other.bodies_erased;
         self.bodies_dropped += other.bodies_dropped;
         self.bodies_expired += other.bodies_expired;
+        self.lost_records.extend(other.lost_records);
         if other.claims.leaf_count() > 0 {
             self.claims = other.claims;
         }

@@ -119,7 +119,7 @@ impl DropCriteria {
     /// generations before `first_live_generation` count as destroyed.
     #[cfg(test)]
     pub fn for_tests(tenant: KeyedId, subject: KeyedId, first_live_generation: u32) -> Self {
-        let destroyed_keys = DestroyedKeys::of_subject(SubjectId { tenant, subject }, first_live_generation);
+        let destroyed_keys = DestroyedKeys::from_iter([(SubjectId { tenant, subject }, first_live_generation)]);
         Self { destroyed_keys, is_current: true, ..Self::default() }
     }
 
@@ -190,8 +190,8 @@ mod tests {
     #[test]
     fn only_bodies_with_a_destroyed_key_may_be_dropped() {
         let subject = |subject| SubjectId { tenant: id(1), subject: id(subject) };
-        let erased_subjects = BTreeMap::from([(subject(7), 2), (subject(50), 1)]);
-        let drop_criteria = DropCriteria { erased_subjects, is_current: true, ..DropCriteria::default() };
+        let destroyed_keys = DestroyedKeys::from_iter([(subject(7), 2), (subject(50), 1)]);
+        let drop_criteria = DropCriteria { destroyed_keys, is_current: true, ..DropCriteria::default() };
         let person_generation = |generation, person| Some(BodyKeyIds { generation, person });
         let erased = Some(DropReason::Erased);
         assert_eq!(drop_criteria.drop_reason(&leaf(7), person_generation(1, None)), erased);

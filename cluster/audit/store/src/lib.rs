@@ -46,6 +46,7 @@ pub mod expiry;
 pub mod frames;
 pub mod host;
 pub mod offload;
+pub mod only_replica;
 mod open_segment;
 mod recovery;
 pub mod repair;
@@ -136,6 +137,12 @@ struct Inner {
     awaiting_restore: std::collections::BTreeSet<u64>,
     /// The leaf ranges of the segments that are permanently lost ([`AuditStore::accept_loss`]).
     lost: Vec<Range<u64>>,
+    /// The index after the last leaf whose hash is saved in a file of its own ([`only_replica`]).
+    hashes_saved_until: u64,
+    /// Records for the gap, which the segment writer has yet to write.
+    recovered: Option<only_replica::RecoveredRecords>,
+    /// The placeholders that the open segment contained when the store was opened.
+    initial_placeholders: Vec<nethical_protocol::api::LostRecords>,
 }
 
 /// A segment that is full and accepts no more records.

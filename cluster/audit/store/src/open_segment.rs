@@ -12,11 +12,12 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
+use nethical_audit::leaf::stored_leaf_hash;
 use nethical_audit::segment::{
     Corruption, DefectKind, FrameSpan, HEADER_BYTES, NewRecord, SegmentDefect, SegmentIndex, SegmentMeta,
     SegmentWriter, has_valid_record_lengths,
 };
-use nethical_audit::tree::{Hash, leaf_hash};
+use nethical_audit::tree::Hash;
 use nethical_env::File;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::sha256::Sha256;
@@ -39,7 +40,7 @@ struct WrittenPrefix {
 impl WrittenPrefix {
     /// Returns `true` if the log has `leaf` at `index`, which must not precede the segment.
     fn has_leaf(&self, index: u64, leaf: &[u8]) -> bool {
-        self.leaf_hashes.get((index - self.meta.first_index) as usize) == Some(&leaf_hash(leaf))
+        self.leaf_hashes.get((index - self.meta.first_index) as usize) == Some(&stored_leaf_hash(leaf))
     }
 
     /// Returns the records of a frame up to the first one that is corrupt.

@@ -395,6 +395,8 @@ impl Recovery<'_> {
         file.set_len(valid_bytes).await?;
         file.sync().await?;
         writer.leaf_hashes().iter().for_each(|hash| self.inner.tree.append(*hash));
+        self.inner.initial_placeholders =
+            crate::only_replica::find_placeholders(self.log.group, first, &bytes[HEADER_BYTES..valid_bytes as usize]);
         Ok(Some(OpenSegment { writer, file }))
     }
 

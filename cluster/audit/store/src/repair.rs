@@ -9,8 +9,9 @@
 
 use std::collections::BTreeMap;
 
+use nethical_audit::leaf::stored_leaf_hash;
 use nethical_audit::segment::{SegmentScan, has_body_root, has_valid_record_lengths};
-use nethical_audit::tree::{leaf_hash, root_of};
+use nethical_audit::tree::root_of;
 use nethical_env::read_all;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::sometimes;
@@ -326,6 +327,6 @@ impl AuditStore {
 }
 
 fn matches_tile_root(records: &Records, root: &Hash) -> bool {
-    let hashes: Vec<Hash> = records.values().map(|(leaf, _)| leaf_hash(leaf)).collect();
+    let hashes: Vec<Hash> = records.values().map(|(leaf, _)| stored_leaf_hash(leaf)).collect();
     hashes.len() as u64 == TILE_LEAVES && root_of(&hashes) == *root
 }

@@ -6,7 +6,8 @@
 //! A Raft snapshot from the leader can cover leaves that this replica never applied. The writer
 //! then first fetches those leaves from other replicas and verifies them against the snapshot's
 //! Merkle root. Closed segments are copied as files ([`copy`]), and the remaining leaves are
-//! fetched as individual records.
+//! fetched as individual records. A log without other replicas recovers them as [`super::only_replica`]
+//! describes.
 //!
 //! Leaves that a snapshot covers cannot be recovered by replaying the Raft log. A replica may
 //! therefore restart from a snapshot only if the segment writer has synced all of these leaves.
@@ -237,6 +238,9 @@ impl AuditStore {
         nethical_env::fault_point(clock, "seal.before").await;
         self.watchdog.time(clock, file.sync()).await?;
         nethical_env::fault_point(clock, "seal.after").await;
+        if host.is_only_replica(self.log) {
+            self.watchdog.time(clock, self.save_leaf_hashes()).await?;
+        }
         self.progress.send_modify(|progress| progress.durable = progress.durable.max(size));
         let progress = *self.progress.borrow();
         always!(progress.durable <= progress.written, "sealed-durable-is-written", "{progress:?}");
@@ -264,6 +268,16 @@ impl AuditStore {
         while self.next_index() < self.tail.first() && !self.is_stopped.load(Ordering::SeqCst) {
             nethical_env::fault_point(host.clock(), "copy.leaves").await;
             self.snapshot_leaves.fetch_max(self.tail.first(), Ordering::SeqCst);
+            let recovered = self.inner.lock().recovered.take();
+            // Records for an earlier position are obsolete, because another source has provided them since.
+            if let Some(recovered) = recovered
+                && recovered.first == self.next_index()
+            {
+                let Some(_guard) = self.lock_write_round().await else { return Ok(()) };
+                let pairs: Vec<_> = recovered.records.iter().map(|(leaf, body)| (&leaf[..], &body[..])).collect();
+                self.write_raw_records(&pairs, host.clock()).await?;
+                continue;
+            }
             if self.copy_segment(host).await? {
                 continue;
             }

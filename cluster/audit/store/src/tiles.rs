@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
+use nethical_audit::leaf::stored_leaf_hash;
 use nethical_audit::publish::{Resource, encode_bundle};
 use nethical_audit::segment::footer::tile_hashes_offset;
 use nethical_audit::tree::tiles::TileSource;
-use nethical_audit::tree::{Hash, TILE_LEAVES, TileTree, TreeError, leaf_hash, root_of};
+use nethical_audit::tree::{Hash, TILE_LEAVES, TileTree, TreeError, root_of};
 use nethical_env::File;
 
 use super::damage::lost_error;
@@ -173,7 +174,7 @@ async fn compute_leaf_hashes(file: &dyn File, layout: &SegmentLayout, leaves: Ra
     for location in layout.frames_overlapping(leaves.clone()) {
         let warm_leaves = location.read_leaves(file).await?;
         let indexes = leaves.start.max(location.first_index())..leaves.end.min(warm_leaves.next_index());
-        hashes.extend(indexes.filter_map(|index| warm_leaves.get(index)).map(|(leaf, ..)| leaf_hash(leaf)));
+        hashes.extend(indexes.filter_map(|index| warm_leaves.get(index)).map(|(leaf, ..)| stored_leaf_hash(leaf)));
     }
     Ok(hashes)
 }

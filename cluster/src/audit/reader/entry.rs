@@ -175,7 +175,7 @@ fn build_entry_view(
 ) -> EntryView {
     let leaf = &record.leaf;
     let decrypted = record.body;
-    let hash = leaf_hash(leaf_bytes);
+    let hash = nethical_audit::leaf::stored_leaf_hash(leaf_bytes);
     let body_state = match &decrypted {
         DecryptedBody::Erased => Some(BodyState::Erased),
         DecryptedBody::Expired => Some(BodyState::Expired),

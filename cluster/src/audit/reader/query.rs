@@ -127,7 +127,7 @@ pub async fn list_entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result
     }
     let missing_partitions =
         visible.missing_partitions(missing.unsearched.iter().chain(&missing.unreadable).map(|group| group.0).collect());
-    let lost_records = reader.topology.latest().lost_records(&visible.partitions, query.from_ns.unwrap_or(0));
+    let lost_records = reader.topology.latest().unreadable_records(&visible.partitions, query.from_ns.unwrap_or(0));
     let remote_homes = visible.remote_homes;
     Ok(EntryPage {
         entries,

@@ -40,6 +40,9 @@ impl TopologyChangeV1 {
             Change::Settled { group, nodes } => format!("partition {group} confirmed on nodes {}", format_nodes(nodes)),
             Change::Wiped { group, node } => format!("replica of partition {group} deleted from node {node}"),
             Change::Pinned { group, desired } => format!("partition {group} pinned to nodes {}", format_nodes(desired)),
+            Change::RecordsReplaced(ranges) => {
+                ranges.iter().map(|range| range.records.to_string()).collect::<Vec<_>>().join("; ")
+            }
             Change::Unpinned { group } => format!("partition {group} unpinned"),
             Change::Replaced { node, with } => format!("replacement of node {node} with node {with} started"),
             Change::PresumedDead { node, presumed_dead: true } => format!("node {node} presumed dead"),

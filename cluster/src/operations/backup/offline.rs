@@ -14,7 +14,7 @@ use nethical_audit_store::AuditStore;
 use nethical_env::{BlockingPool, Clock, Disk, Scope};
 use nethical_ledger::command::{CommandV1, EntryV1, HeaderV1};
 use nethical_protocol::api::LostRecords;
-use nethical_protocol::ids::{ControlRevision, GroupId, LogId, NodeId};
+use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
 use nethical_protocol::topology::Topology;
 use nethical_protocol::version::VersionRange;
 use nethical_raft::log_store::{LogStore, is_blank};
@@ -28,9 +28,9 @@ use crate::control::state::view::ControlView;
 use crate::decide::kek_store::KekStore;
 use crate::operations::backup::reapply;
 use crate::operations::backup::repository::{
-    BackupError, BackupHeadId, BackupHeadV1, BackupResult, BatchV1, CatalogV1, Era, GroupBackup, ManifestV1, Repository,
+    BackupError, BackupHeadId, BackupHeadV1, BackupResult, CatalogV1, Era, GroupBackup, ManifestV1, Repository,
 };
-use crate::operations::backup::source::{ReplicaState, StateMachine, read_base, read_file};
+use crate::operations::backup::source::{self, ReplicaState, StateMachine, read_file};
 use crate::replicas::control_sync::propagate::updates_after;
 use crate::runtime::live_keyring::LiveKeyring;
 use crate::runtime::{bootstrap, identity, topology};
@@ -243,32 +243,8 @@ impl OfflineBackup {
         head: BackupHeadV1,
     ) -> BackupResult<ReplayedGroup> {
         let cluster = &self.repository.cluster;
-        let group = backup.group;
-        for version in [head.base.summary.version, head.summary.version] {
-            self.supported.check(version).map_err(BackupError::Unsupported)?;
-        }
-        let (manifest, restored_log, snapshot) = read_base(backup, &head.base).await?;
-        let store =
-            AuditStore::restore(self.disk.clone(), cluster, LogId { group, era }, &restored_log, &*self.clock).await?;
-        let inconsistent = |what| other_error(format!("the backup of partition {group} is inconsistent: {what}"));
-        if store.size_and_root() != head.base.summary.tree {
-            return Err(inconsistent("the root hash of the audit segments does not match the snapshot"));
-        }
-
-        let source = ReplicaState::new(cluster, store, self.supported)?;
-        source.with_machine(|machine| machine.restore(&snapshot))?;
-        drop((restored_log, snapshot));
-        for batch in &head.batches {
-            for (term, index, payload) in backup.data.read::<BatchV1>(batch).await?.commands {
-                source.with_machine(|machine| machine.apply(term, index, &payload.into(), false))?;
-            }
-        }
-        source.with_machine(|machine| machine.advance_to(head.summary.position.0, head.summary.position.1));
-        if source.summary() != head.summary {
-            return Err(inconsistent(
-                "replaying the backed-up Raft log does not produce the state that the leader recorded",
-            ));
-        }
+        let (source, manifest) =
+            source::replay_state(cluster, backup, era, &head, self.supported, &self.disk, &*self.clock).await?;
         // The control state may already use a key with which no object has been written yet.
         if let StateMachine::Control(machine) = &source.machine {
             self.recover_keys(machine.lock().state.key_records());

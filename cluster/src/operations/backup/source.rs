@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use nethical_audit::segment::{SegmentFooter, SegmentSeal, WarmSeal};
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::backup::{ClosedFile, RestoredLog};
-use nethical_env::{BlockingPool, Clock, Fault, run_blocking};
-use nethical_protocol::ids::{ControlRevision, GroupId};
+use nethical_env::{BlockingPool, Clock, Disk, Fault, run_blocking};
+use nethical_protocol::ids::{ControlRevision, GroupId, LogId};
 use nethical_protocol::sometimes;
 use nethical_protocol::version::VersionRange;
 use nethical_raft::machine::{Machine, SnapshotEncoder};
@@ -28,7 +28,8 @@ use crate::control::state::ControlMachine;
 use crate::control::state::cluster_log::ClusterLog;
 use crate::decide::apply::PartitionMachine;
 use crate::operations::backup::repository::{
-    BackupError, BackupResult, BaseV1, BlobV1, FileLabel, GroupBackup, ManifestV1, SegmentV1, StateSummaryV1, TailV1,
+    BackupError, BackupHeadV1, BackupResult, BaseV1, BatchV1, BlobV1, FileLabel, GroupBackup, ManifestV1, SegmentV1,
+    StateSummaryV1, TailV1,
 };
 use crate::runtime::message::Message;
 
@@ -93,7 +94,9 @@ impl ReplicaState {
             let log = ClusterLog::new(cluster, store.clone());
             StateMachine::Control(Arc::new(Mutex::new(ControlMachine::new(log, supported))))
         } else {
-            StateMachine::Partition(Arc::new(Mutex::new(PartitionMachine::new(store.clone(), supported)?)))
+            let mut machine = PartitionMachine::new(store.clone(), supported)?;
+            machine.is_replica = false;
+            StateMachine::Partition(Arc::new(Mutex::new(machine)))
         };
         Ok(Self { store, machine })
     }
@@ -286,7 +289,7 @@ impl ReplicaState {
     }
 
     /// Reads the audit records with the leaf indexes `from..end`.
-    async fn read_tail(&self, from: u64, end: u64) -> BackupResult<TailV1> {
+    pub(super) async fn read_tail(&self, from: u64, end: u64) -> BackupResult<TailV1> {
         let mut records = Vec::new();
         let mut next = from;
         while next < end {
@@ -300,6 +303,45 @@ impl ReplicaState {
         }
         Ok(TailV1 { records })
     }
+}
+
+/// Rebuilds a group's state from `head` on `disk`, and checks that it matches the head's summary. Also returns
+/// the list of closed segments, whose files are not loaded.
+pub(super) async fn replay_state(
+    cluster: &str,
+    backup: &GroupBackup,
+    era: u32,
+    head: &BackupHeadV1,
+    supported: VersionRange,
+    disk: &Arc<dyn Disk>,
+    clock: &dyn Clock,
+) -> BackupResult<(ReplicaState, ManifestV1)> {
+    let group = backup.group;
+    for version in [head.base.summary.version, head.summary.version] {
+        supported.check(version).map_err(BackupError::Unsupported)?;
+    }
+    let (manifest, restored_log, snapshot) = read_base(backup, &head.base).await?;
+    let store = AuditStore::restore(disk.clone(), cluster, LogId { group, era }, &restored_log, clock).await?;
+    let inconsistent = |what| BackupError::Other(format!("the backup of partition {group} is inconsistent: {what}"));
+    if store.size_and_root() != head.base.summary.tree {
+        return Err(inconsistent("the root hash of the audit segments does not match the snapshot"));
+    }
+
+    let source = ReplicaState::new(cluster, store, supported)?;
+    source.with_machine(|machine| machine.restore(&snapshot))?;
+    drop((restored_log, snapshot));
+    for batch in &head.batches {
+        for (term, index, payload) in backup.data.read::<BatchV1>(batch).await?.commands {
+            source.with_machine(|machine| machine.apply(term, index, &payload.into(), false))?;
+        }
+    }
+    source.with_machine(|machine| machine.advance_to(head.summary.position.0, head.summary.position.1));
+    if source.summary() != head.summary {
+        return Err(inconsistent(
+            "replaying the backed-up Raft log does not produce the state that the leader recorded",
+        ));
+    }
+    Ok((source, manifest))
 }
 
 /// The segment files in an object store. The key is the first leaf index and the digest from the

@@ -8,8 +8,9 @@ use nethical_protocol::tables::{Table, TableUsage};
 use nethical_raft::group::{Group, Progress};
 
 use crate::audit::signing;
+use crate::operations::local_settings;
 use crate::operations::membership::placements::does_write_stall;
-use crate::operations::membership::{Membership, local_settings, seeds};
+use crate::operations::membership::{Membership, seeds};
 use crate::runtime::node_report::{GroupReportV1, NodeReportV1, ReportRequestV1};
 
 /// Maximum time that a report waits for its test write. Together with a long round trip, this is
@@ -45,6 +46,7 @@ impl ReportRequestV1 {
         let mut audit_problems = membership.replicas.corrupt_open_segments();
         audit_problems.extend(membership.replicas.corrupt_closed_segments());
         audit_problems.extend(membership.replicas.missing_audit_records().iter().map(ToString::to_string));
+        audit_problems.extend(membership.replicas.replaced_audit_records());
         let audit_problems =
             audit_problems.iter().map(|problem| format!("node {}: {problem}", membership.options.node));
         let warnings = [membership.home_warning(), replica_warning, overload, clock];

@@ -299,7 +299,10 @@ pub(crate) async fn count(
         rows,
         more: has_omitted_groups || has_omitted_rows,
         missing_partitions: visible.missing_partitions(incomplete),
-        lost_records: stats.topology.latest().lost_records(&visible.partitions, query.hours.0.saturating_mul(HOUR_NS)),
+        lost_records: stats
+            .topology
+            .latest()
+            .unreadable_records(&visible.partitions, query.hours.0.saturating_mul(HOUR_NS)),
         remote_homes: visible.remote_homes,
         withheld: Vec::new(),
     })

@@ -8,9 +8,11 @@
 use reqwest::Method;
 
 use nethical_audit::cluster::ClusterLeaf;
+use nethical_audit::leaf::LeafV1;
 use nethical_audit::publish::{Resource, decode_bundle};
 use nethical_audit::tree::{Frontier, TILE_LEAVES, leaf_hash};
 use nethical_audit::verify::cluster::Claims;
+use nethical_protocol::api::LostRecords;
 use nethical_protocol::ids::{GroupId, LogId};
 
 use super::{BodyCounts, LogKeys, VerifyReport};
@@ -25,6 +27,8 @@ struct ReadProgress {
     tree: Frontier,
     claims: Claims,
     era: u32,
+    /// The ranges for which the log has placeholders instead of records.
+    placeholders: Vec<LostRecords>,
 }
 
 /// Fetches and verifies the cluster log, and adds the result to `report`.
@@ -44,6 +48,7 @@ pub async fn verify(
     let note = checkpoint_request().text().await?;
     let mut progress = ReadProgress { era: 1, ..ReadProgress::default() };
     let failure = verify_leaves(admin, cluster, keys, &note, &mut progress).await?;
+    report.lost_records.append(&mut progress.placeholders);
     let claims = if failure.is_none() { progress.claims } else { Claims::default() };
     report.add_fetched(
         LogId { group: GroupId::CONTROL, era: progress.era },
@@ -99,6 +104,11 @@ async fn verify_leaves(
             )));
         };
         for leaf in leaves {
+            if let Some(hash) = LeafV1::lost_hash(leaf) {
+                LostRecords::add(&mut progress.placeholders, GroupId::CONTROL.0, progress.tree.size());
+                progress.tree.append(hash);
+                continue;
+            }
             if let Err(reason) = add_claim(&mut progress.claims, cluster, leaf, keys) {
                 return Ok(Some(reason));
             }

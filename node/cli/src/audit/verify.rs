@@ -84,6 +84,7 @@ pub async fn verify(admin: &AdminClient, selected: &[u32], trusted: &[VerifierKe
         report.checkpoints_matched += log.matched_claims;
         report.checkpoints_lost += log.lost_claims;
         report.lost_records.append(&mut log.gaps);
+        report.lost_records.append(&mut log.placeholders);
         let id = LogId { group: GroupId(group), era: log.eras.current() };
         report.add_fetched(id, &log.tree, BodyCounts { erased: log.erased.erased_count(), ..log.bodies }, failure);
     }
@@ -305,6 +306,8 @@ struct LogVerifier {
     lost_claims: u64,
     /// The ranges that the node reported as permanently lost, in order.
     gaps: Vec<LostRecords>,
+    /// The ranges for which the log has placeholders instead of records, in order.
+    placeholders: Vec<LostRecords>,
     /// Index of the leaf that started the most recent era.
     era_opened_at: u64,
     erased: ErasureTracker,
@@ -371,7 +374,11 @@ impl LogVerifier {
             ));
         }
 
-        if self.gaps.last().is_some_and(|gap| gap.last + 1 == self.entries) {
+        if let LeafEvent::Lost { hash } = decoded.event {
+            LostRecords::add(&mut self.placeholders, self.group, self.entries);
+            return self.append_hash(hash);
+        }
+        if [self.gaps.last(), self.placeholders.last()].into_iter().flatten().any(|gap| gap.last + 1 == self.entries) {
             self.eras.resume_after_gap(&decoded);
         }
         self.eras.check_next(&decoded, &self.tree)?;
@@ -397,7 +404,11 @@ impl LogVerifier {
             None => {}
         }
 
-        self.tree.append(tree::leaf_hash(&bytes));
+        self.append_hash(tree::leaf_hash(&bytes))
+    }
+
+    fn append_hash(&mut self, hash: Hash) -> Result<(), String> {
+        self.tree.append(hash);
         self.entries += 1;
         if let Some((_, claim)) = self.claims.front().filter(|(_, claim)| claim.size == self.entries) {
             claim.check(&self.tree).map_err(|false_claim| false_claim.reason)?;

@@ -104,6 +104,7 @@ const KINDS: Record<Schemas["EntryKind"], string> = {
   notice: "Notice",
   charge: "Charge",
   "targets-changed": "Targets changed",
+  lost: "Record lost",
 };
 export const KIND_OPTIONS = Object.entries(KINDS);
 

@@ -29,7 +29,7 @@ use checks::{
 /// The format version, which is the first byte of every leaf.
 pub const VERSION: u8 = 1;
 /// Names of the leaf kinds, ordered by kind byte. The first name belongs to kind 1.
-pub const KIND_NAMES: [&str; 12] = [
+pub const KIND_NAMES: [&str; 13] = [
     "decision",
     "control",
     "hold-placed",
@@ -42,9 +42,12 @@ pub const KIND_NAMES: [&str; 12] = [
     "notice",
     "charge",
     "targets-changed",
+    "lost",
 ];
 /// The kind byte of a charge.
 pub const KIND_CHARGE: u8 = 11;
+/// The kind byte of the placeholder for a lost leaf.
+const KIND_LOST: u8 = 13;
 /// Maximum number of rules in a leaf.
 pub const RULES_MAX: usize = REASONS_MAX;
 /// Maximum number of detector findings in a leaf.
@@ -182,6 +185,7 @@ impl LeafV1 {
             LeafEvent::Notice(notice) => notice.write_to(&mut out),
             LeafEvent::Charge(charge) => charge.write_to(&mut out),
             LeafEvent::TargetsChanged(targets) => targets.write_to(&mut out),
+            LeafEvent::Lost { hash } => hash.write_to(&mut out),
         }
         assert!(out.len() <= LEAF_BYTES_MAX, "the const assertion above bounds every leaf");
         out
@@ -221,6 +225,20 @@ impl LeafV1 {
     pub fn hash(&self) -> [u8; 32] {
         tree::leaf_hash(&self.encode())
     }
+
+    /// Returns the hash of the original leaf if `bytes` encode a [placeholder](LeafEvent::Lost).
+    pub fn lost_hash(bytes: &[u8]) -> Option<[u8; 32]> {
+        let (header, hash) = bytes.split_at_checked(HEADER_BYTES)?;
+        if header[..2] == [VERSION, KIND_LOST] { hash.try_into().ok() } else { None }
+    }
+}
+
+/// Returns the hash that the Merkle tree has for a stored leaf, which may be a placeholder.
+///
+/// Anyone can build a placeholder for any hash. A verifier that calls this function must therefore report
+/// every placeholder as a gap. To verify a proof, call [`tree::leaf_hash`].
+pub fn stored_leaf_hash(bytes: &[u8]) -> [u8; 32] {
+    LeafV1::lost_hash(bytes).unwrap_or_else(|| tree::leaf_hash(bytes))
 }
 
 impl LeafEvent {
@@ -234,7 +252,7 @@ impl LeafEvent {
             Self::Notice(notice) => check_notice(notice),
             Self::Charge(charge) => check_charge(charge),
             Self::TargetsChanged(targets) => check_targets(targets),
-            Self::Control { .. } | Self::EraOpened { .. } | Self::DenialsRepeated(_) => Ok(()),
+            Self::Control { .. } | Self::EraOpened { .. } | Self::DenialsRepeated(_) | Self::Lost { .. } => Ok(()),
         }
     }
 
@@ -253,6 +271,7 @@ impl LeafEvent {
             Self::Notice(_) => 10,
             Self::Charge(_) => KIND_CHARGE,
             Self::TargetsChanged(_) => 12,
+            Self::Lost { .. } => KIND_LOST,
         }
     }
 
@@ -338,6 +357,7 @@ fn read_fields(reader: &mut Reader<'_>, kind: u8) -> Option<Result<LeafV1, LeafE
         10 => LeafEvent::Notice(reader.field()?),
         11 => LeafEvent::Charge(Box::new(reader.field()?)),
         12 => LeafEvent::TargetsChanged(Box::new(reader.field()?)),
+        KIND_LOST => LeafEvent::Lost { hash: reader.array()? },
         // Only kind 5 remains, because the caller has checked the range.
         _ => LeafEvent::EraOpened { old_size: reader.u64()?, old_root: reader.array()? },
     };

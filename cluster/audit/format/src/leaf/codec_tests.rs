@@ -408,7 +408,7 @@ fn unknown_versions_unknown_kinds_truncation_and_trailing_bytes_are_rejected() {
     assert_eq!(LeafV1::decode(&[0; LEAF_BYTES_MAX + 1]), Err(LeafError::TooLong));
     assert_eq!(changed(0, 2), Err(LeafError::Version(2)));
     assert_eq!(changed(1, 0), Err(LeafError::Kind(0)));
-    assert_eq!(changed(1, 13), Err(LeafError::Kind(13)));
+    assert_eq!(changed(1, 14), Err(LeafError::Kind(14)));
     assert_eq!(changed(HEADER_BYTES + 32, 2), Err(LeafError::OutOfRange("client_chosen")));
 }
 

@@ -7,7 +7,8 @@
 //! and their positions, but performs no I/O and repairs nothing.
 
 use super::{Corruption, FrameSpan, HEADER_BYTES, SegmentFooter, SegmentIndex, SegmentSeal, SegmentWriter};
-use crate::tree::{Hash, TILE_LEAVES, leaf_hash, root_of};
+use crate::leaf::stored_leaf_hash;
+use crate::tree::{Hash, TILE_LEAVES, root_of};
 
 /// A kind of defect in a segment file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -128,7 +129,7 @@ impl<'a> SegmentCheck<'a> {
         let mut next_unread = span.first_index;
         let mut expected_bytes = Vec::new();
         for record in span.records(bytes, span.first_index).take_while(|record| record.leaf_index < next_index) {
-            self.results.leaf_hashes.push(Some(leaf_hash(record.leaf)));
+            self.results.leaf_hashes.push(Some(stored_leaf_hash(record.leaf)));
             next_unread += 1;
             if let Some(writer) = self.writer.as_mut().filter(|writer| !writer.is_full()) {
                 expected_bytes.extend(writer.push(record.leaf, record.body).unwrap_or_default());

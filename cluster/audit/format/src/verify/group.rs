@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use nethical_protocol::api::LostRecords;
 use nethical_protocol::sha256::Sha256;
 
 use nethical_protocol::ids::{GroupId, KeyedId, LogId};
@@ -11,12 +12,13 @@ use super::eras::Eras;
 use super::erased::ErasureTracker;
 use super::{BadEntry, LogVerification, Report, Verifier};
 use crate::body::{self, BodyError};
+use crate::leaf::stored_leaf_hash;
 use crate::leaf::{LeafEvent, LeafV1};
 use crate::segment::warm::check_warm_file;
 use crate::segment::{
     Record, ScanEnd, SegmentError, SegmentFooter, SegmentMeta, SegmentScan, SegmentSeal, WarmFooter, WarmHeader,
 };
-use crate::tree::{self, Frontier, Hash};
+use crate::tree::{Frontier, Hash};
 
 /// The state of an ongoing verification of one log.
 pub(super) struct LogCheck<'a> {
@@ -131,7 +133,7 @@ impl<'a> LogCheck<'a> {
         };
 
         for record in scan.by_ref() {
-            let hash = tree::leaf_hash(record.leaf);
+            let hash = stored_leaf_hash(record.leaf);
             let position = (record.leaf_index - first_index) as usize;
             if stored_footer.as_ref().is_some_and(|footer| footer.leaf_hashes.get(position) != Some(&hash)) {
                 return Err(self.bad_entry(
@@ -155,7 +157,11 @@ impl<'a> LogCheck<'a> {
     /// Runs the checks that are possible only after the last segment has been read.
     pub(super) fn finish(&mut self) -> Result<(), BadEntry> {
         let entries = self.entry_count();
-        if let Some(leaf_index) = self.erasures.first_unexplained_drop() {
+        // A lost record may have been an erasure. The report is incomplete in that case, so it cannot pass.
+        let last_lost = self.report.lost_records.last().map(|lost| lost.last);
+        if let Some(leaf_index) = self.erasures.first_unexplained_drop()
+            && last_lost.is_none_or(|last_lost| last_lost < leaf_index)
+        {
             let reason = "the record's content is marked as erased, but the audit log records no erasure of its keys";
             return Err(self.bad_entry(leaf_index, reason));
         }
@@ -183,7 +189,7 @@ impl<'a> LogCheck<'a> {
             let record = Record { leaf_index, leaf, body };
             // The callback cannot stop the scan, so it ignores the records after an invalid one.
             if bad.is_none() {
-                bad = self.check_record(record, tree::leaf_hash(leaf)).err();
+                bad = self.check_record(record, stored_leaf_hash(leaf)).err();
             }
         });
         if let Some(bad) = bad {
@@ -219,6 +225,14 @@ impl<'a> LogCheck<'a> {
     /// Checks the next record and appends its leaf `hash` to the tree.
     fn check_record(&mut self, record: Record<'_>, hash: Hash) -> Result<(), BadEntry> {
         let leaf_index = record.leaf_index;
+        if LeafV1::lost_hash(record.leaf).is_some() {
+            let is_in_place = |leaf: LeafV1| leaf.group == self.log.group.0 && leaf.leaf_index == leaf_index;
+            if !LeafV1::decode(record.leaf).is_ok_and(is_in_place) || !record.body.is_empty() {
+                return Err(self.bad_entry(leaf_index, "the placeholder for a lost record is invalid"));
+            }
+            LostRecords::add(&mut self.report.lost_records, self.log.group.0, leaf_index);
+            return self.append(hash);
+        }
         if self.log.group == GroupId::CONTROL {
             self.check_cluster_leaf(&record)?;
             return self.append(hash);
@@ -257,6 +271,9 @@ impl<'a> LogCheck<'a> {
                 leaf_index,
                 format!("the record belongs to a different log (partition {} era {})", leaf.group, leaf.era),
             ));
+        }
+        if self.report.lost_records.last().is_some_and(|lost| lost.last + 1 == leaf_index) {
+            self.eras.resume_after_gap(leaf);
         }
         self.eras.check_next(leaf, &self.tree).map_err(|reason| self.bad_entry(leaf_index, reason))
     }

@@ -397,6 +397,11 @@ fn merge_copy(
     let directory = copy.directory.display();
     report.replicas += 1;
     report.checkpoints += checked.checkpoints;
+    for lost in checked.lost_records {
+        if !report.lost_records.contains(&lost) {
+            report.lost_records.push(lost);
+        }
+    }
     if let Some(bad_entry) = checked.first_bad {
         report.fail_at(BadEntry { segment: format!("{} in {directory}", bad_entry.segment), ..bad_entry });
     }

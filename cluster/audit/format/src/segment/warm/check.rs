@@ -12,10 +12,11 @@ use nethical_protocol::sha256::Sha256;
 use super::footer::{FooterBuilder, WarmFooter, WarmSpan, WarmStats};
 use super::frame::{WarmFrame, WarmLeaves};
 use super::{WARM_HEADER_BYTES, WarmHeader, dictionary};
+use crate::leaf::stored_leaf_hash;
 use crate::segment::bodies::BodyRoots;
 use crate::segment::check::{CheckResults, clamped_slice};
 use crate::segment::{Corruption, DefectKind, FrameSpan, SegmentDefect, SegmentSeal};
-use crate::tree::{Hash, TILE_LEAVES, leaf_hash};
+use crate::tree::{Hash, TILE_LEAVES};
 
 /// An incremental integrity check of a warm segment file, which is fed one frame at a time.
 pub struct WarmCheck<'a> {
@@ -58,7 +59,7 @@ impl<'a> WarmCheck<'a> {
         if let Some(frame) = self.decode_frame(span, bytes) {
             self.footer_builder.stats.compressed_bytes += (bytes.len() - frame.payloads.len()) as u64;
             while let Some((leaf, stored)) = frame.record(next_unread).filter(|_| next_unread < next_index) {
-                self.results.leaf_hashes.push(Some(leaf_hash(leaf)));
+                self.results.leaf_hashes.push(Some(stored_leaf_hash(leaf)));
                 self.footer_builder.push(leaf, &stored);
                 self.bodies.push(&stored);
                 on_record(next_unread, leaf, &stored);

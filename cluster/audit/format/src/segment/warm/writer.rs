@@ -6,8 +6,9 @@ use nethical_protocol::sha256::Sha256;
 use super::footer::{FooterBuilder, WarmFooter, WarmSpan};
 use super::frame::FrameBuilder;
 use super::{WARM_HEADER_BYTES, WarmHeader};
+use crate::leaf::stored_leaf_hash;
 use crate::segment::SegmentSeal;
-use crate::tree::{Hash, TILE_LEAVES, leaf_hash, root_of};
+use crate::tree::{Hash, TILE_LEAVES, root_of};
 
 /// A writer for one warm segment. It needs memory for one frame, the hashes of up to 256 leaves,
 /// and the data for the segment's search index.
@@ -51,7 +52,7 @@ impl WarmWriter {
     pub fn push(&mut self, leaf: &[u8], stored: &[u8]) -> Option<Vec<u8>> {
         self.frame.push(leaf, stored);
         self.footer_builder.push(leaf, stored);
-        self.tile_leaf_hashes.push(leaf_hash(leaf));
+        self.tile_leaf_hashes.push(stored_leaf_hash(leaf));
         if self.tile_leaf_hashes.len() as u64 == TILE_LEAVES {
             self.seal.tile_hashes.push(root_of(&self.tile_leaf_hashes));
             self.tile_leaf_hashes.clear();
