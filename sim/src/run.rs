@@ -39,6 +39,7 @@ use monitor::{Monitor, leaderships, members, placement, residency};
 
 pub(crate) mod check_input;
 mod disaster;
+mod exporter;
 pub mod html;
 pub(crate) mod monitor;
 mod offload;

@@ -12,6 +12,7 @@
 //!   until it is lifted.
 //! - Records in the cold and archive storage tiers can still be queried, and their inclusion proofs
 //!   are valid.
+//! - An export resumes without a gap, as described in [`super::exporter`].
 //! - An outdated node makes no decisions and does not overwrite the backup. A node is outdated if
 //!   its disk was rolled back, or if it belongs to the cluster from before the restore.
 
@@ -52,6 +53,7 @@ use crate::environment::administrator::Execute;
 use crate::plan::tenants::SPREAD_TENANT;
 use crate::plan::{AdminOp, AdminOpKind, Disaster};
 use crate::run::check_input::{read_entries, read_log};
+use crate::run::exporter::Exporter;
 use crate::workload::{Workload, agent_name};
 
 /// How long nodes with outdated disks run before the check sends them a request, which they must
@@ -84,6 +86,7 @@ struct PreDisasterState {
     confirmed_at: Duration,
     /// The last actions that were decided before the disaster, with their decisions.
     last_decisions: Vec<(Action, Decision)>,
+    exporter: Exporter,
 }
 
 impl Run {
@@ -149,6 +152,7 @@ impl Run {
         self.check_segments_repair().await;
         self.check_offloaded().await;
         let logs = self.read_restored_logs(&restored.report).await?;
+        Box::pin(pre_disaster.exporter.check_after_restore(&restored.record.topology, &restored.report, &logs)).await?;
         if let Some(point_ns) = point_ns {
             let is_rewound = |gap: &Gap| gap.until_ns.is_some_and(|until_ns| until_ns <= point_ns);
             ensure!(restored.report.partitions.iter().all(is_rewound), "a partition is newer than the restore point");
@@ -186,6 +190,8 @@ impl Run {
         let placed = placed.await.map_err(|problem| format!("failed to quarantine an agent: {problem}"))?;
         ensure!(placed.backed_up.is_some(), "the response to a hold does not report whether it is backed up");
         sometimes!(placed.backed_up == Some(true), "a hold was reported as backed up");
+        let exporter = Exporter::new(workload.clone());
+        workload_scope.spawn(exporter.clone().follow());
         let confirmed_at = self.now();
         self.confirm_backup().await?;
         self.check_keks_destroyed(scope).await?;
@@ -203,7 +209,7 @@ impl Run {
         let last_decisions = self.decide_on_any_node(actions).await;
         workload_scope.kill();
         workload.fleet.power_off_all();
-        Ok(PreDisasterState { confirmed_at, last_decisions })
+        Ok(PreDisasterState { confirmed_at, last_decisions, exporter })
     }
 
     fn start_endless_clients(&self, scope: &Scope) {

@@ -27,6 +27,7 @@ pub const SCENARIOS: &[Scenario] = &[
             FETCHED,
             "a hold was reported as backed up",
             "a restore expired an open approval",
+            "an export resumed before records that a restore discarded",
         ],
         bounds: DEFAULT_BOUNDS,
         build: |seed| {

@@ -49,9 +49,8 @@ const PAGE_LEAVES: u64 = 2_048;
 /// Maximum evaluation time per page.
 const PAGE_EVALUATION_TIME: Duration = Duration::from_millis(200);
 
-/// The position at which a page starts: a partition and an index in its audit log. If the index is
-/// `None`, the page starts at the partition's first record in the time range.
-type ReplayCursor = (GroupId, Option<u64>);
+/// The position at which a page starts: a partition and an index in its audit log.
+type ReplayCursor = (GroupId, u64);
 
 /// Replays one page of recorded decisions against the candidate bundle `text`.
 pub async fn replay(policies: Arc<Policies>, query: ReplayQuery, text: String) -> Result<ReplayPage, Problem> {
@@ -59,21 +58,22 @@ pub async fn replay(policies: Arc<Policies>, query: ReplayQuery, text: String) -
     let candidate = policies.control.draft_validator().validate(BundleOwner::for_tenant(tenant), &text).await?;
     let permit = policies.draft_semaphore.clone().lock_owned().await;
     let (mut page, groups) = PageBuilder::for_candidate(&policies, tenant, candidate, Some(permit)).await?;
-    page.results.lost_records = policies.topology.latest().lost_records(&groups, query.from_ns);
+    page.results.lost_records = policies.topology.latest().unreadable_records(&groups, query.from_ns);
     page.results.lost_partitions = lost_partitions(&policies, tenant)?;
 
-    let (start_group, start_index) = parse_cursor(query.cursor.as_deref(), &groups)?;
+    let era = policies.topology.latest().era();
+    let (start_group, start_index) = parse_cursor(query.cursor.as_deref(), era, &groups)?;
     let mut leaves_read = 0;
     let mut time_left = PAGE_EVALUATION_TIME;
     'page: for group in groups.iter().filter(|group| **group >= start_group) {
         if *group > start_group && policies.reader.replicas.residency().check_partition(*group).is_err() {
             // Data residency does not allow this node to read the partition. End the page here, so
             // that the request for the next page is redirected to a node that may read it.
-            page.results.cursor = Some(group.to_string());
+            page.results.cursor = Some(format!("{era}.{}.0", group.0));
             break;
         }
 
-        let resume_index = if *group == start_group { start_index.unwrap_or(0) } else { 0 };
+        let resume_index = if *group == start_group { start_index } else { 0 };
         let period_ns = query.from_ns..query.to_ns.saturating_add(1);
         for leaves in leaf_ranges_within(&policies.reader, *group, period_ns).await? {
             let mut leaf_index = leaves.start.max(resume_index);
@@ -110,7 +110,7 @@ pub async fn replay(policies: Arc<Policies>, query: ReplayQuery, text: String) -
                     return Err(Problem::new(Code::Internal, detail));
                 }
                 if leaves_read >= PAGE_LEAVES || time_left.is_zero() {
-                    page.results.cursor = Some(format!("{}.{leaf_index}", group.0));
+                    page.results.cursor = Some(format!("{era}.{}.{leaf_index}", group.0));
                     break 'page;
                 }
             }
@@ -174,20 +174,28 @@ async fn replay_batch(
     batch.ok_or_else(|| Problem::new(Code::Internal, "internal error: the replay of recorded decisions failed"))
 }
 
-/// Parses a cursor of the form `partition` or `partition.leaf_index`. Without a cursor, the replay
-/// starts at the first of `groups`.
-fn parse_cursor(cursor: Option<&str>, groups: &[GroupId]) -> Result<ReplayCursor, Problem> {
-    let first = groups.first().copied().unwrap_or_default();
-    let Some(text) = cursor else { return Ok((first, None)) };
-    if let Ok(group) = text.parse() {
-        return Ok((GroupId(group), None));
+/// Parses a cursor of the form `era.partition.leaf_index`. Without a cursor, the replay starts at the
+/// first of `groups`.
+///
+/// # Errors
+/// Returns `malformed-request` if the cursor is invalid or not from `current_era`. Earlier pages have then
+/// counted decisions that a restore may have discarded.
+fn parse_cursor(cursor: Option<&str>, current_era: u32, groups: &[GroupId]) -> Result<ReplayCursor, Problem> {
+    let Some(text) = cursor else { return Ok((groups.first().copied().unwrap_or_default(), 0)) };
+    let parts: Vec<&str> = text.split('.').collect();
+    let parsed = match parts[..] {
+        [era, group, leaf_index] => (era.parse::<u32>().ok(), group.parse().ok(), leaf_index.parse().ok()),
+        _ => (None, None, None),
+    };
+    let (Some(era), Some(group), Some(leaf_index)) = parsed else {
+        let detail = "invalid cursor: send the cursor of the previous page unchanged";
+        return Err(Problem::new(Code::MalformedRequest, detail));
+    };
+    if era != current_era {
+        let detail = "the cluster was restored after the previous page; start the replay again without a cursor";
+        return Err(Problem::new(Code::MalformedRequest, detail));
     }
-    let parts =
-        text.split_once('.').and_then(|(group, leaf_index)| Some((group.parse().ok()?, leaf_index.parse().ok()?)));
-    let (group, leaf_index): (u32, u64) = parts.ok_or_else(|| {
-        Problem::new(Code::MalformedRequest, "invalid cursor: send the cursor of the previous page unchanged")
-    })?;
-    Ok((GroupId(group), Some(leaf_index)))
+    Ok((GroupId(group), leaf_index))
 }
 
 /// A page of replay results that is being built.

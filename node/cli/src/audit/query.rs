@@ -82,7 +82,8 @@ pub struct FilterArgs {
     rule: Option<String>,
     /// Select only this kind of audit record: decision, control (a configuration change),
     /// hold-placed, hold-lifted, era-opened, reservation-ended, approval-decided, denials-repeated,
-    /// subjects-erased, notice, charge (an adjustment or reported usage) or targets-changed.
+    /// subjects-erased, notice, charge (an adjustment or reported usage), targets-changed or lost (the
+    /// placeholder for a damaged record).
     #[arg(long)]
     kind: Option<String>,
     /// Select only audit records whose text has all of these search terms. A term is a word
@@ -217,12 +218,7 @@ impl Pager {
     pub async fn next(&mut self) -> anyhow::Result<EntryPage> {
         let started = Instant::now();
         let mut page = self.admin.call(ListEntries { query: self.query.clone() }).await?;
-        for LostRecords { partition, first, last } in &page.discarded_records {
-            output::eprint_line(&format!(
-                "warning: a restore has discarded audit records {first} to {last} of partition {partition}, which \
-                 earlier output may contain; resuming with the records that replaced them"
-            ));
-        }
+        warn_about_discarded(&page.discarded_records);
         for remote in std::mem::take(&mut page.remote_homes) {
             let home = Some(remote.home.clone());
             let cursor = Some(page.cursor.clone());
@@ -494,6 +490,16 @@ pub fn body_field(entry: &EntryView, name: &str) -> String {
     }
     let text = entry.body.as_ref().and_then(|body| body[name].as_str());
     text.filter(|text| !text.is_empty()).unwrap_or("-").to_owned()
+}
+
+/// Warns about records that a cursor had passed, and that a restore has discarded since.
+pub fn warn_about_discarded(records: &[LostRecords]) {
+    for LostRecords { partition, first, last } in records {
+        output::eprint_line(&format!(
+            "warning: a restore has discarded audit records {first} to {last} of partition {partition}, which \
+             earlier output may contain; resuming with the records that replaced them"
+        ));
+    }
 }
 
 #[cfg(test)]

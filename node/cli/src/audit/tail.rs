@@ -13,10 +13,10 @@ use futures::StreamExt as _;
 use reqwest::{Method, Response};
 use sse_stream::Sse;
 
-use nethical_protocol::api::RemoteHome;
+use nethical_protocol::api::{LostRecords, RemoteHome};
 
 use super::EndpointArgs;
-use super::query::FilterArgs;
+use super::query::{FilterArgs, warn_about_discarded};
 use crate::connect::http::{self, AdminClient, OpenError};
 use crate::output::{self, Format};
 
@@ -162,6 +162,10 @@ impl Tail {
         match message.event.as_deref().unwrap_or_default() {
             "entry" if !self.printer.print(&data)? => return Ok(Some(CloseReason::OutputClosed)),
             "incomplete" => output::eprint_line(&describe_incomplete(&data)),
+            "discarded" => {
+                let event: DiscardedEvent = serde_json::from_str(&data).context("invalid `discarded` event")?;
+                warn_about_discarded(&event.records);
+            }
             "problem" => return handle_problem(&data).map(Some),
             // Print nothing for events that only contain a cursor, or for event types added in
             // later releases.
@@ -172,6 +176,11 @@ impl Tail {
         }
         Ok(None)
     }
+}
+
+#[derive(serde::Deserialize)]
+struct DiscardedEvent {
+    records: Vec<LostRecords>,
 }
 
 #[derive(Default, serde::Deserialize)]

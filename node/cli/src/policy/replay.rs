@@ -95,10 +95,10 @@ pub async fn run(args: ReplayArgs, format: Format) -> anyhow::Result<()> {
     print(&Line::Summary(&summary), format)
 }
 
-/// Returns the number of audit records before `cursor`, for the progress bar. A cursor is a
-/// partition id, optionally followed by a dot and a record's index in that partition's audit log.
+/// Returns the number of audit records before `cursor`, for the progress bar. A cursor is an era,
+/// a partition id and a record's index in that partition's audit log, separated by dots.
 fn records_before(log_sizes: &BTreeMap<u32, u64>, cursor: &str) -> u64 {
-    let (group, leaf_index) = cursor.split_once('.').unwrap_or((cursor, "0"));
+    let [_, group, leaf_index] = cursor.split('.').collect::<Vec<_>>()[..] else { return 0 };
     let (group, leaf_index): (u32, u64) = group.parse().ok().zip(leaf_index.parse().ok()).unwrap_or_default();
     log_sizes.range(..group).map(|(_, size)| size).sum::<u64>() + leaf_index
 }
@@ -149,7 +149,7 @@ mod tests {
     fn progress_follows_the_cursor() {
         let leaves = BTreeMap::from([(2, 100), (3, 50)]);
         assert_eq!(
-            [records_before(&leaves, "2.7"), records_before(&leaves, "3.7"), records_before(&leaves, "rubbish")],
+            [records_before(&leaves, "1.2.7"), records_before(&leaves, "1.3.7"), records_before(&leaves, "rubbish")],
             [7, 107, 0]
         );
     }

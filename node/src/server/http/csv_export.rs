@@ -172,6 +172,11 @@ impl Export {
         let adjustments_query = later_adjustments(query).filter(|_| is_spending);
         let is_in_adjustments = adjustments_query.is_some();
         let mut page = call.api.call(ListEntries { query: adjustments_query.unwrap_or_else(|| query.clone()) }).await?;
+        if !page.discarded_records.is_empty() {
+            let detail = "a restore has discarded records that earlier pages of this export may contain; start \
+                again without a cursor";
+            return Err(Problem::new(Code::MalformedRequest, detail));
+        }
         if !page.missing_partitions.is_empty() {
             let detail = format!(
                 "the audit records of partitions {:?} cannot be read from this node, so the export failed; \

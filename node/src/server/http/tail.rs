@@ -32,9 +32,9 @@ endpoints! {
     /// Stream new audit entries from all partitions, oldest first.
     ///
     /// By default, the stream starts at the current end of the audit trail. The event types are
-    /// `entry`, `incomplete` and `problem`. An event's id is a cursor from which you can resume the
-    /// stream. While the stream is idle, a heartbeat with an id but no data is sent every 15
-    /// seconds.
+    /// `entry`, `incomplete`, `discarded` and `problem`. An event's id is a cursor from which you can
+    /// resume the stream. While the stream is idle, a heartbeat with an id but no data is sent every
+    /// 15 seconds.
     TailEntries: GET "/v1/audit/tail" None, Read => tail,
         |description| {
             description.query::<EntryQuery>().remove_parameter("order").remove_parameter("limit");

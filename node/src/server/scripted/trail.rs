@@ -1,7 +1,8 @@
 //! A fake audit trail that tests can append to. It consists of a single log. A cursor is the letter
-//! `c` followed by the number of preceding entries, for example `c3`.
+//! `c` followed by the number of preceding entries, for example `c3`. A cursor beyond the
+//! end of the log counts as one from before a restore.
 
-use nethical_protocol::api::{EntryPage, EntryQuery, EntryView};
+use nethical_protocol::api::{EntryPage, EntryQuery, EntryView, LostRecords};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, LogId};
 use nethical_protocol::json::Json;
@@ -50,7 +51,9 @@ impl Trail {
         let from: u64 = from.ok_or_else(|| {
             Problem::new(Code::MalformedRequest, "invalid cursor: send the cursor of the previous page unchanged")
         })?;
-        let end = self.size.min(from + query.limit.unwrap_or(50) as u64).max(from);
+        let discarded = (from > self.size).then(|| LostRecords { partition: 2, first: self.size, last: from - 1 });
+        let from = from.min(self.size);
+        let end = self.size.min(from + query.limit.unwrap_or(50) as u64);
         let cursors = if query.cursors { (from..end).map(|at| format!("c{}", at + 1)).collect() } else { Vec::new() };
         Ok(EntryPage {
             entries: (from..end).map(entry).collect(),
@@ -59,7 +62,7 @@ impl Trail {
             more: end < self.size,
             missing_partitions: self.unreachable.clone(),
             lost_records: Vec::new(),
-            discarded_records: Vec::new(),
+            discarded_records: discarded.into_iter().collect(),
             remote_homes: Vec::new(),
             cursors,
         })

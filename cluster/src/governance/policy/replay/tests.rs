@@ -129,11 +129,12 @@ fn each_decision_with_an_unusable_body_is_reported_as_skipped() {
 #[test]
 fn valid_cursors_are_parsed_and_malformed_cursors_are_refused() {
     let groups = [GroupId(2), GroupId(3)];
-    assert_eq!(parse_cursor(None, &groups).expect("a start"), (GroupId(2), None));
-    assert_eq!(parse_cursor(Some("3.17"), &groups).expect("a place"), (GroupId(3), Some(17)));
-    assert_eq!(parse_cursor(Some("3"), &groups).expect("a partition"), (GroupId(3), None));
-    for odd in ["", "3.", "x.1", "3.-1", "3.1.2"] {
-        assert!(parse_cursor(Some(odd), &groups).is_err(), "{odd}");
+    assert_eq!(parse_cursor(None, 1, &groups).expect("a start"), (GroupId(2), 0));
+    assert_eq!(parse_cursor(Some("1.3.17"), 1, &groups).expect("a position"), (GroupId(3), 17));
+    let restored = parse_cursor(Some("1.3.17"), 2, &groups).expect_err("a cursor from before a restore");
+    assert!(restored.detail.contains("restored"), "{restored}");
+    for odd in ["", "1.3", "1.3.", "1.x.1", "1.3.-1", "1.3.1.2"] {
+        assert!(parse_cursor(Some(odd), 1, &groups).is_err(), "{odd}");
     }
 }
 

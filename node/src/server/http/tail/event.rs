@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
 
-use nethical_protocol::api::{EntryView, RemoteHome};
+use nethical_protocol::api::{EntryView, LostRecords, RemoteHome};
 
 use crate::server::http::problem::ProblemDocument;
 
@@ -35,6 +35,9 @@ pub enum Event {
         /// as missing, and this node never delivers their entries.
         remote_homes: Vec<RemoteHome>,
     },
+    /// A restore has discarded records that the client's cursor had passed. The event has no id, so a
+    /// client that is disconnected before the next event receives it again.
+    Discarded(Vec<LostRecords>),
     /// Sent at the start of the tail and after a period without events.
     Heartbeat {
         /// The cursor that resumes the tail after all entries sent or filtered out so far.
@@ -73,6 +76,7 @@ impl Event {
                 }
                 ("incomplete", Some(id), Some(raw(&data)))
             }
+            Self::Discarded(records) => ("discarded", None, Some(raw(&json!({ "records": records })))),
             Self::Heartbeat { id } => ("alive", Some(id), None),
             Self::Problem(document) => ("problem", None, Some(raw(document))),
         }

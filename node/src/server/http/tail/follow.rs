@@ -100,6 +100,10 @@ impl TailFollower {
             is_finished: false,
             _permits: permit,
         };
+        // A restore stops all nodes, so only the first page of a tail can list discarded records.
+        if !page.discarded_records.is_empty() {
+            follower.unsent.push_back(Event::Discarded(page.discarded_records.clone()));
+        }
         // Send the starting cursor, so that a client that is disconnected before the first entry
         // can still resume.
         if page.entries.is_empty() {

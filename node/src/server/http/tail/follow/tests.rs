@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use nethical_protocol::api::LostRecords;
+
 use super::*;
 use crate::server::admission::connections::ConnectionTable;
 use crate::server::admission::fair_share::FairShare;
@@ -67,6 +69,15 @@ async fn a_new_tail_sends_its_starting_cursor_before_any_entry() {
     script.append(1);
     assert_eq!(follow.next().await, Some(Event::Heartbeat { id: "c5".into() }));
     assert_eq!(entry_id(&mut follow).await, ("c6".to_owned(), 5));
+}
+
+#[tokio::test]
+async fn discarded_records_are_reported_before_the_cursor_moves() {
+    let script = Scripted::with_decisions(vec![]);
+    script.append(5);
+    let (mut follow, _keep) = follow(&script, tail_query(Some("c8"), 3), NEVER).await;
+    assert_eq!(follow.next().await, Some(Event::Discarded(vec![LostRecords { partition: 2, first: 5, last: 7 }])));
+    assert_eq!(follow.next().await, Some(Event::Heartbeat { id: "c5".into() }));
 }
 
 #[tokio::test]
