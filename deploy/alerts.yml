@@ -336,6 +336,6 @@ groups:
         for: 5m
         labels: { severity: warn }
         annotations:
-          summary: "The table {{ $labels.table }} of a partition is at least 80% full"
+          summary: "The table {{ $labels.table }} is at least 80% full"
           action: "Run `nethical status`, which names the tenant, the effect and the remedy."
           runbook: docs/operations/runbook.md#nethicaltablenearlyfull

@@ -1,13 +1,18 @@
 //! The tables that grow with traffic, each declared once with its capacity, what happens when it is
 //! full, and the remedy.
 //!
-//! Every partition has one of each table. The metric `nethical_table_fill_ratio`, the warning in
-//! `nethical status` and the error for a full table are all derived from these declarations.
+//! Every partition has one of each [`Table`], and the cluster has one of each [`ControlTable`]. The metric
+//! `nethical_table_fill_ratio`, the warning in `nethical status` and the error for a full table are all
+//! derived from these declarations.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
+use crate::limits::{
+    CONTROL_STATE_BYTES_MAX, CREDENTIALS_PER_TENANT_MAX, ERASURES_OPEN_MAX, HOLDS_MAX, LEGAL_HOLDS_ACTIVE_MAX,
+    LIMITS_PER_TENANT_MAX, TENANTS_MAX,
+};
 use crate::probe;
 use crate::time::format_duration;
 
@@ -34,7 +39,7 @@ string_enum! {
 /// The declaration of a table.
 #[derive(Debug, Clone, Copy)]
 pub struct TableSpec {
-    /// The capacity of the table in one partition, in `unit`. Use [`Table::capacity`] to enforce it.
+    /// The capacity of the table, in `unit`. Use [`Table::capacity`] to enforce it.
     pub capacity: usize,
     /// What the capacity counts, as a plural noun.
     pub unit: &'static str,
@@ -46,20 +51,30 @@ pub struct TableSpec {
     pub remedy: &'static str,
 }
 
-/// Defines [`Table`] from one declaration for each table.
+/// Defines an enum of tables from one declaration for each table.
 macro_rules! tables {
-    ($($(#[doc = $doc:literal])* $variant:ident = $name:literal { $($field:ident: $value:expr,)* })*) => {
+    (
+        #[doc = $enum_doc:literal]
+        enum $enum:ident;
+        $($(#[doc = $doc:literal])* $variant:ident = $name:literal { $($field:ident: $value:expr,)* })*
+    ) => {
         string_enum! {
-            /// A table of a partition that grows with traffic.
-            pub enum Table { $($(#[doc = $doc])* $variant = $name,)* }
+            #[doc = $enum_doc]
+            pub enum $enum { $($(#[doc = $doc])* $variant = $name,)* }
         }
 
-        impl Table {
+        impl $enum {
             /// Returns the table's declaration.
             pub const fn spec(self) -> TableSpec {
                 match self {
                     $(Self::$variant => TableSpec { $($field: $value,)* },)*
                 }
+            }
+
+            /// Returns the capacity that is enforced. Only a simulation changes it.
+            #[inline]
+            pub fn capacity(self) -> usize {
+                probe::knob(self.knob(), self.spec().capacity as u64) as usize
             }
 
             /// Returns the name of the knob with which a simulation reduces the capacity.
@@ -73,6 +88,9 @@ macro_rules! tables {
 }
 
 tables! {
+    /// A table of a partition that grows with traffic.
+    enum Table;
+
     /// The histories of sessions. A short conversation takes about 1 KB, and the longest 38 KB plus its
     /// task scope.
     Sessions = "sessions" {
@@ -201,12 +219,6 @@ tables! {
 }
 
 impl Table {
-    /// Returns the capacity that partitions enforce. Only a simulation changes it.
-    #[inline]
-    pub fn capacity(self) -> usize {
-        probe::knob(self.knob(), self.spec().capacity as u64) as usize
-    }
-
     /// Returns how to make room in the table, for errors and warnings.
     pub fn remedy(self) -> String {
         let TableSpec { remedy, when_full, .. } = self.spec();
@@ -236,7 +248,7 @@ pub struct TableUsage {
 impl TableUsage {
     /// Returns the fill level in percent, rounded down.
     pub fn percent(&self) -> u64 {
-        self.used.saturating_mul(100).checked_div(self.capacity).unwrap_or(100)
+        percent_of(self.used, self.capacity)
     }
 
     /// Returns `true` if `nethical status` warns about the table.
@@ -265,4 +277,113 @@ impl TableUsage {
             table.remedy()
         )
     }
+}
+
+tables! {
+    /// A table of the control state that grows with customers or operations.
+    enum ControlTable;
+
+    /// The tenants.
+    Tenants = "tenants" {
+        capacity: TENANTS_MAX,
+        unit: "tenants",
+        when_full: WhenFull::Refuse,
+        effect: "no tenant can be created",
+        remedy: "delete tenants that are no longer used",
+    }
+    /// The limits of one tenant.
+    Limits = "limits" {
+        capacity: LIMITS_PER_TENANT_MAX,
+        unit: "limits",
+        when_full: WhenFull::Refuse,
+        effect: "the tenant cannot add a limit",
+        remedy: "replace the limits of individual agents or users with one that has `--key`",
+    }
+    /// The credentials of one tenant. Expired ones make room for new ones.
+    Credentials = "credentials" {
+        capacity: CREDENTIALS_PER_TENANT_MAX,
+        unit: "credentials",
+        when_full: WhenFull::Refuse,
+        effect: "the tenant cannot create an API key",
+        remedy: "revoke keys that are no longer used",
+    }
+    /// The holds on cohorts, tenants and other scopes. A tenant may use at most as much capacity as remains free.
+    Holds = "holds" {
+        capacity: HOLDS_MAX,
+        unit: "holds",
+        when_full: WhenFull::Refuse,
+        effect: "no further hold can be placed on the tenant with the same kind of credential",
+        remedy: "lift old holds, or replace several with one that has a wider scope",
+    }
+    /// The legal holds that have not been lifted.
+    LegalHolds = "legal_holds" {
+        capacity: LEGAL_HOLDS_ACTIVE_MAX,
+        unit: "legal holds",
+        when_full: WhenFull::Refuse,
+        effect: "no legal hold can be set",
+        remedy: "lift a legal hold, or replace several with one on their tenant",
+    }
+    /// The erasures that are in progress.
+    OpenErasures = "open_erasures" {
+        capacity: ERASURES_OPEN_MAX,
+        unit: "erasures",
+        when_full: WhenFull::Refuse,
+        effect: "no further erasure can be requested",
+        remedy: "restore the unavailable nodes that the erasures are waiting for",
+    }
+    /// All of the control state, including the changes that some partition has yet to apply.
+    Configuration = "configuration" {
+        capacity: CONTROL_STATE_BYTES_MAX as usize,
+        unit: "bytes",
+        when_full: WhenFull::Refuse,
+        effect: "nothing can be added to the configuration, but holds, erasures and revocations still work",
+        remedy: "remove limits, credentials or issuers, and check that every partition has a leader",
+    }
+}
+
+impl ControlTable {
+    /// Returns the error message for an operation that the full table refuses.
+    pub fn full_message(self) -> String {
+        let TableSpec { unit, effect, remedy, .. } = self.spec();
+        format!("the table `{}` is full (at most {} {unit}), so {effect}; {remedy}", self.as_str(), self.capacity())
+    }
+}
+
+/// How full a table of the control state is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ControlTableUsage {
+    /// The table.
+    pub table: ControlTable,
+    /// The used capacity.
+    pub used: u64,
+    /// The value of `used` at which the table is full.
+    pub capacity: u64,
+    /// The tenant whose entries are counted, if the capacity is per tenant.
+    pub tenant: Option<String>,
+}
+
+impl ControlTableUsage {
+    /// Returns the fill level in percent, rounded down.
+    pub fn percent(&self) -> u64 {
+        percent_of(self.used, self.capacity)
+    }
+
+    /// Returns the warning for `nethical status`, or `None` if the table has enough room.
+    pub fn warning(&self) -> Option<String> {
+        if self.percent() < WARNING_PERCENT {
+            return None;
+        }
+        let Self { table, used, capacity, .. } = self;
+        let TableSpec { unit, effect, remedy, .. } = table.spec();
+        let tenant = self.tenant.as_ref().map(|name| format!(" by tenant {name}")).unwrap_or_default();
+        Some(format!(
+            "the table `{}` is {} % full ({used} of {capacity} {unit} used{tenant}); when it is full, {effect}; {remedy}",
+            table.as_str(),
+            self.percent()
+        ))
+    }
+}
+
+fn percent_of(used: u64, capacity: u64) -> u64 {
+    used.saturating_mul(100).checked_div(capacity).unwrap_or(100)
 }

@@ -28,6 +28,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
 use nethical_protocol::limits::{CONTROL_STATE_BYTES_MAX, NAME_BYTES_MAX};
 use nethical_protocol::settings::quarantine::QuarantineSpec;
+use nethical_protocol::tables::ControlTable;
 use nethical_protocol::time;
 
 use authors::Item;
@@ -67,6 +68,7 @@ pub(crate) mod revoked_changes;
 pub(crate) mod sessions;
 pub mod signing_keys;
 mod table;
+mod table_usage;
 pub(crate) mod tenant_policies;
 pub(crate) mod tools;
 pub mod topology;
@@ -745,12 +747,9 @@ impl ControlState {
         // Pending homes must be resolved even if the state is full, or they would stay pending.
         let resolves_pending_homes = matches!(change.command, ControlCommandV1::ResolvePendingHomes(_));
         let adds_configuration = event.properties().when_full == WhenFull::Refuse;
-        if adds_configuration && !resolves_pending_homes && self.bytes() >= CONTROL_STATE_BYTES_MAX {
-            let advice = "remove limits, credentials or issuers; space is freed only after every partition has applied \
-                the change, so check that each has a leader";
-            return Err(invalid(format!(
-                "the cluster's configuration has reached its maximum size of {CONTROL_STATE_BYTES_MAX} bytes; {advice}"
-            )));
+        let is_full = self.bytes() >= ControlTable::Configuration.capacity() as u64;
+        if adds_configuration && !resolves_pending_homes && is_full {
+            return Err(invalid(ControlTable::Configuration.full_message()));
         }
         self.evict_bundles_for(event.bundle_text().len(), &change.author);
 

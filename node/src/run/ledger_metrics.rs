@@ -15,12 +15,13 @@ use metrics::gauge;
 
 use nethical_cluster::decide::replica::PartitionReplica;
 use nethical_cluster::reporting::stats::Stats;
+use nethical_env::block_in_place;
 use nethical_ledger::ledger::Ledger;
 use nethical_ledger::quota::budget_state::budget_state;
 use nethical_protocol::api::BudgetState;
 use nethical_protocol::control::LimitKind;
 use nethical_protocol::decision::ApprovalState;
-use nethical_protocol::tables::Table;
+use nethical_protocol::tables::{ControlTable, Table};
 
 use crate::telemetry::metrics::{
     APPROVALS_OLDEST_SECONDS, APPROVALS_WAITING, BUDGETS, HOLDS, QUARANTINED_AGENTS, SESSION_HISTORY_SECONDS,
@@ -42,6 +43,15 @@ pub async fn update(stats: Arc<Stats>) {
         let led_replicas = led_replicas(&stats);
         count_approvals_and_holds(&stats, &led_replicas).await;
         count_budgets(&stats, &led_replicas).await;
+        block_in_place(|| measure_control_tables(&stats));
+    }
+}
+
+fn measure_control_tables(stats: &Stats) {
+    let view = stats.control_cache.view();
+    for table in ControlTable::ALL {
+        let usage = view.table_usage(table, stats.env.clock.wall_ns());
+        gauge!(TABLE_FILL_RATIO, "table" => table.as_str()).set(usage.percent().min(100) as f64 / 100.0);
     }
 }
 
@@ -125,14 +135,20 @@ async fn count_budgets(stats: &Stats, led_replicas: &[Arc<PartitionReplica>]) {
     let scanned = if budgets.is_empty() { &[] } else { led_replicas };
     for replica in scanned {
         let now_ns = stats.env.clock.wall_ns();
-        for counter in scan_ledger(replica, |ledger| ledger.counters(|key| budgets.contains(&key.limit), now_ns)).await
-        {
-            let state = budget_state(counter.used.saturating_sub(counter.reserved), counter.cap, counter.headroom);
-            if state != BudgetState::Ok {
-                let worst_state = states.entry((counter.limit, counter.key)).or_insert(state);
-                *worst_state = state.max(*worst_state);
+        let counters =
+            replica.machine.lock().ledger.counters(|limit| budgets.contains(&limit.definition.number), now_ns);
+        let started = Instant::now();
+        block_in_place(|| {
+            for counter in counters.iter_half_used() {
+                let state = budget_state(counter.used.saturating_sub(counter.reserved), counter.cap, counter.headroom);
+                if state != BudgetState::Ok {
+                    let worst_state = states.entry((counter.limit, counter.key, counter.agent)).or_insert(state);
+                    *worst_state = state.max(*worst_state);
+                }
             }
-        }
+        });
+        drop(counters);
+        tokio::time::sleep(started.elapsed() * PAUSE_FACTOR).await;
     }
 
     let exhausted = states.values().filter(|state| **state == BudgetState::Exhausted).count();

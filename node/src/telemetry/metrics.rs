@@ -42,7 +42,7 @@ use nethical_protocol::decision::Verdict;
 use nethical_protocol::detector::DetectorFailure;
 use nethical_protocol::error::Code;
 use nethical_protocol::request::Mode;
-use nethical_protocol::tables::Table;
+use nethical_protocol::tables::{ControlTable, Table};
 use nethical_protocol::topology::MemberState;
 
 /// Metrics that `/metrics` always lists.
@@ -203,8 +203,8 @@ declare_metrics! {
         "Budget counters in partitions led by this node, by state: warning (at least 80% spent) or exhausted",
         zero("state" => ["warning", "exhausted"]);
     Gauge TABLE_FILL_RATIO = "nethical_table_fill_ratio",
-        "Fill level of each table from 0 to 1, in the fullest of the partitions led by this node",
-        zero("table" => Table::ALL.map(Table::as_str));
+        "Fill level of each table from 0 to 1, in the control state or the fullest partition led by this node",
+        zero("table" => [&Table::ALL.map(Table::as_str)[..], &ControlTable::ALL.map(ControlTable::as_str)].concat());
     Gauge SESSION_HISTORY_SECONDS = "nethical_session_history_shortened_seconds",
         "The shortest history of a tenant's sessions, if a full table has cut it below the idle time, and otherwise 0",
         zero();

@@ -10,7 +10,8 @@ use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::control::{Author, HoldScope, HoldSpec, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
-use nethical_protocol::limits::{HOLDS_MAX, SESSION_IDLE_S_MAX, SESSION_IDLE_S_MIN, TENANTS_MAX, TOOL_PATTERNS_MAX};
+use nethical_protocol::limits::{SESSION_IDLE_S_MAX, SESSION_IDLE_S_MIN, TOOL_PATTERNS_MAX};
+use nethical_protocol::tables::ControlTable;
 
 use super::{ControlState, EventV1, check_name, check_tenant, invalid};
 use crate::control::state::authors::Item;
@@ -98,8 +99,8 @@ pub(super) fn put_tenant(
             spec.tier_ages.map_or(Ok(()), |ages| ages.check())?;
             Ok((spec != *old).then(|| EventV1::Tenant { spec, wrapped_key: key.clone() }))
         }
-        None if state.tenant_count() >= TENANTS_MAX => {
-            Err(invalid(format!("a cluster can have at most {TENANTS_MAX} tenants")))
+        None if state.tenant_count() >= ControlTable::Tenants.capacity() => {
+            Err(invalid(ControlTable::Tenants.full_message()))
         }
         None => Ok(Some(EventV1::Tenant { spec, wrapped_key: wrapped_key.to_vec() })),
     }
@@ -191,11 +192,8 @@ pub(super) fn place_hold(state: &ControlState, author: &Author, spec: &HoldSpec)
     // its maximum does not prevent an operator from placing a hold on it.
     let same_owner_holds = active.iter().filter(|(_, hold)| hold.spec.scope.tenant() == spec.scope.tenant());
     let same_owner_holds = same_owner_holds.filter(|(id, _)| has_same_owner(**id)).count();
-    if same_owner_holds >= HOLDS_MAX.saturating_sub(active.len()) {
-        return Err(invalid(format!(
-            "too many active holds: credentials of your kind (tenant or cluster-wide) have already placed {same_owner_holds} for \
-             this tenant; lift some of them first"
-        )));
+    if same_owner_holds >= ControlTable::Holds.capacity().saturating_sub(active.len()) {
+        return Err(invalid(ControlTable::Holds.full_message()));
     }
 
     let until_ns = match spec.ttl_s {

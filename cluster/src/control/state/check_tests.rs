@@ -402,7 +402,7 @@ fn one_tenant_cannot_use_up_the_capacity_for_holds() {
     };
     let placed = |changed: &ChangeResult| matches!(changed, ChangeResult::Applied(_));
     let flood = (0..).take_while(|cohort| placed(&change(&mut state, hold("greedy", *cohort)))).count();
-    assert_eq!(flood, HOLDS_MAX / 2);
+    assert_eq!(flood, ControlTable::Holds.capacity() / 2);
     assert!(placed(&change(&mut state, hold("modest", 0))));
     assert!(placed(&change(&mut state, ControlCommandV1::PlaceHold(HoldSpec::new(HoldScope::All)))));
     assert!(matches!(change(&mut state, hold("greedy", 0)), ChangeResult::Unchanged(_)), "it is held already");

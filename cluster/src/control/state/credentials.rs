@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use nethical_protocol::sha256::Sha256;
+use nethical_protocol::tables::ControlTable;
 
 use nethical_protocol::control::caller::{Caller, Permission, Role, forbidden};
 use nethical_protocol::control::{
@@ -253,6 +254,21 @@ impl Credentials {
 
     fn total_bytes_of(&self, tenant: &str) -> u64 {
         self.tenant_bytes.get(tenant).copied().unwrap_or(0)
+    }
+
+    /// Returns the tenant that has the most unexpired credentials, and their number.
+    pub(super) fn largest_tenant(&self, now_ns: u64) -> (Option<&str>, usize) {
+        let mut largest = (None, 0);
+        for tenant in self.tenant_bytes.keys() {
+            if self.by_tenant.len_nested(tenant) <= largest.1 {
+                continue;
+            }
+            let count = self.of_tenant(tenant).filter(|credential| credential.is_valid(now_ns)).count();
+            if count > largest.1 {
+                largest = ((!tenant.is_empty()).then_some(tenant.as_str()), count);
+            }
+        }
+        largest
     }
 
     /// Returns `true` if `credential` has not expired. Times are nanoseconds since the Unix epoch.
@@ -521,7 +537,7 @@ fn select_evictions<'a>(
         bytes = bytes.saturating_sub(counted_bytes(old));
         evicted.push(old);
     }
-    if bytes <= TENANT_BYTES_MAX && count - evicted.len() < CREDENTIALS_PER_TENANT_MAX {
+    if bytes <= TENANT_BYTES_MAX && count - evicted.len() < ControlTable::Credentials.capacity() {
         return Ok(evicted);
     }
 
@@ -531,7 +547,7 @@ fn select_evictions<'a>(
              revoke {} --keep-children`",
             old.id
         ),
-        None => "revoke one".to_owned(),
+        None => ControlTable::Credentials.spec().remedy.to_owned(),
     };
     Err(invalid(format!(
         "a tenant can have at most {CREDENTIALS_PER_TENANT_MAX} credentials with a total size of {TENANT_BYTES_MAX} \
@@ -667,4 +683,4 @@ fn credential_not_found(id: &str) -> Problem {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -8,7 +8,7 @@
 
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::ControlRevision;
-use nethical_protocol::limits::ERASURES_OPEN_MAX;
+use nethical_protocol::tables::ControlTable;
 
 use super::table::Table;
 use super::{ControlState, ErasureV1, EventV1, check_length, check_tenant, invalid, legal_holds};
@@ -21,9 +21,8 @@ pub type OpenErasures = Table<ControlRevision, ErasureV1>;
 pub(super) fn open(state: &ControlState, erasure: &ErasureV1) -> Result<Option<EventV1>, Problem> {
     check_length("the reason", &erasure.reason)?;
     check_tenant(state, &erasure.tenant)?;
-    if state.open_erasures().len() >= ERASURES_OPEN_MAX {
-        let advice = "restore the unavailable nodes that they are waiting for";
-        return Err(invalid(format!("too many erasures are in progress ({ERASURES_OPEN_MAX}); {advice}")));
+    if state.open_erasures().len() >= ControlTable::OpenErasures.capacity() {
+        return Err(invalid(ControlTable::OpenErasures.full_message()));
     }
     legal_holds::check_erasure(state, erasure)?;
     Ok(Some(EventV1::SubjectErased(ErasureV1 { at_ns: state.now_ns(), ..erasure.clone() })))
@@ -91,7 +90,7 @@ mod tests {
         let mut state = with_tenant();
         let first = erase(&mut state).expect("it is accepted");
         let erasure = state.open_erasures().get(&first).cloned().expect("it is open");
-        for number in 2..ERASURES_OPEN_MAX as u64 {
+        for number in 2..ControlTable::OpenErasures.capacity() as u64 {
             state.config.erasures.insert(ControlRevision(1_000 + number), erasure.clone());
         }
         let last = erase(&mut state).expect("there is capacity");

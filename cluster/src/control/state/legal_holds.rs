@@ -6,8 +6,8 @@
 
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
-use nethical_protocol::limits::LEGAL_HOLDS_ACTIVE_MAX;
 use nethical_protocol::settings::retention::LegalScope;
+use nethical_protocol::tables::ControlTable;
 
 use super::table::Table;
 use super::{ControlState, ErasureV1, EventV1, RevisionedEventV1, check_length, check_tenant, invalid};
@@ -97,8 +97,8 @@ pub(super) fn set(state: &ControlState, requested: &LegalHoldV1) -> Result<Optio
     if active().any(|(hold, _)| hold.is_same(requested)) {
         return Ok(None);
     }
-    if active().count() >= LEGAL_HOLDS_ACTIVE_MAX {
-        return Err(invalid(format!("at most {LEGAL_HOLDS_ACTIVE_MAX} legal holds can be active; lift one first")));
+    if active().count() >= ControlTable::LegalHolds.capacity() {
+        return Err(invalid(ControlTable::LegalHolds.full_message()));
     }
     check_tenant(state, &requested.tenant)?;
     Ok(Some(EventV1::LegalHold(LegalHoldV1 { at_ns: state.now_ns(), ..requested.clone() })))

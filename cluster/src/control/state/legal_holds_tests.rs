@@ -111,7 +111,7 @@ fn setting_and_lifting_a_legal_hold_are_idempotent() {
 #[test]
 fn the_number_of_active_legal_holds_is_limited() {
     let mut state = control();
-    for number in 0..LEGAL_HOLDS_ACTIVE_MAX {
+    for number in 0..ControlTable::LegalHolds.capacity() {
         let scope = LegalScope::Agent(KeyedId((number as u128).to_be_bytes()));
         submit(&mut state, hold(scope)).expect("there is capacity");
     }

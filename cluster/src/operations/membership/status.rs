@@ -13,12 +13,14 @@ use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::settings::quarantine::HoldEffect;
 use nethical_protocol::status::{ClusterStatus, Diagnosis, HomeStatus, NodeFault, NodeStatus, PartitionStatus};
+use nethical_protocol::tables::ControlTable;
 use nethical_protocol::topology::survival::Impairments;
 use nethical_protocol::topology::{Member, Topology};
 
+use crate::operations::local_settings;
 use crate::operations::membership::homes::with_current_reachability;
 use crate::operations::membership::placements::DISK_TEST_TIMEOUT;
-use crate::operations::membership::{Membership, diagnosis, local_settings, partition_loss};
+use crate::operations::membership::{Membership, diagnosis, partition_loss};
 use crate::runtime::node_report::{GroupReportV1, NodeReportV1, collect_reports};
 
 /// The fault tolerance of a cluster or home that depends on a Raft group that makes no decisions.
@@ -67,6 +69,8 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
     // node in that region reports the same warning.
     let mut warnings: BTreeSet<String> = reports.iter().flat_map(|report| report.warnings.clone()).collect();
     warnings.extend(topology.unmet_goals().chain(membership.check_bootstrap().err()));
+    let log_now_ns = membership.replicas.log_now_ns();
+    warnings.extend(ControlTable::ALL.into_iter().filter_map(|table| view.table_usage(table, log_now_ns).warning()));
     let settings = reports.iter().map(|report| (report.node, report.settings.as_slice()));
     warnings.extend(local_settings::differences(settings));
     // Nodes may describe the same outage differently, so keep only one outage per service.

@@ -9,7 +9,8 @@ use nethical_protocol::control::{
     ALL_TENANTS, Author, KeyPart, LimitEdit, LimitKind, LimitOwner, LimitSpec, Placement,
 };
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::limits::{LIMIT_NAMES_MAX, LIMITS_PER_TENANT_MAX};
+use nethical_protocol::limits::LIMIT_NAMES_MAX;
+use nethical_protocol::tables::ControlTable;
 
 use super::{check_name, check_tool_pattern_count};
 use crate::control::state::{ControlState, EventV1, tools};
@@ -55,8 +56,8 @@ pub(in crate::control::state) fn put(
 
     edit.check(old, &spec)?;
     let number = state.limit_number(&spec.tenant, &spec.id).unwrap_or_else(|| state.next_limit_number());
-    if old.is_none() && state.limit_count(&spec.tenant) >= LIMITS_PER_TENANT_MAX {
-        return Err(invalid_limit(format!("a tenant can have at most {LIMITS_PER_TENANT_MAX} limits")));
+    if old.is_none() && state.limit_count(&spec.tenant) >= ControlTable::Limits.capacity() {
+        return Err(invalid_limit(ControlTable::Limits.full_message()));
     }
     Ok(Some(EventV1::Limit { number, spec }))
 }

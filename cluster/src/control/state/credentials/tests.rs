@@ -12,7 +12,7 @@ use crate::control::state::topology::TopologyChangeV1;
 
 const KEY: &str = "nth_a1_00ff";
 
-fn credential(id: &str, role: Role, tenant: &str) -> Credential {
+pub(in crate::control::state) fn credential(id: &str, role: Role, tenant: &str) -> Credential {
     Credential {
         id: id.into(),
         name: "ann".into(),

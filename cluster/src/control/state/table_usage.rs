@@ -1,0 +1,43 @@
+//! Reports how full the tables of the control state are, for `nethical status` and the metrics.
+
+use std::collections::BTreeMap;
+
+use nethical_protocol::tables::{ControlTable, ControlTableUsage};
+
+use super::config::Config;
+
+impl Config {
+    /// Returns how full a table is at the log time `now_ns`. If each tenant has its own capacity, the
+    /// result is that of the largest tenant.
+    pub fn table_usage(&self, table: ControlTable, now_ns: u64) -> ControlTableUsage {
+        let mut capacity = table.capacity();
+        let (tenant, used) = match table {
+            ControlTable::Tenants => (None, self.tenant_count()),
+            ControlTable::Configuration => (None, self.bytes() as usize),
+            ControlTable::OpenErasures => (None, self.open_erasures().len()),
+            ControlTable::LegalHolds => (None, self.legal_holds().values().filter(|(_, lift)| lift.is_none()).count()),
+            ControlTable::Limits => largest(self.limits().map(|(_, limit)| Some(limit.tenant.as_str()))),
+            ControlTable::Credentials => self.credentials().largest_tenant(now_ns),
+            ControlTable::Holds => {
+                let (tenant, used) = largest(self.active_holds(now_ns).map(|(_, hold)| hold.spec.scope.tenant()));
+                let used_by_others = self.active_holds(now_ns).count() - used;
+                capacity = capacity.saturating_sub(used_by_others).div_ceil(2);
+                (tenant, used)
+            }
+        };
+        ControlTableUsage { table, used: used as u64, capacity: capacity as u64, tenant: tenant.map(str::to_owned) }
+    }
+}
+
+/// Returns the owner that occurs most often, and how often it occurs.
+fn largest<'a>(owners: impl Iterator<Item = Option<&'a str>>) -> (Option<&'a str>, usize) {
+    let mut counts = BTreeMap::new();
+    for owner in owners {
+        *counts.entry(owner).or_insert(0) += 1;
+    }
+    counts.into_iter().max_by_key(|(_, count)| *count).unwrap_or((None, 0))
+}
+
+#[cfg(test)]
+#[path = "table_usage_tests.rs"]
+mod tests;
