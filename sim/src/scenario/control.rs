@@ -129,7 +129,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| catch_up_by_snapshot(PlanBuilder::three_nodes(seed).prompt_injections(9_000, 15_000)),
     },
     Scenario {
-        name: "evicted-sessions-through-snapshots",
+        name: "evicted-sessions-in-snapshots",
         description: "Every hijacked session is evicted at once, and a restarted node that has learned the tombstones \
              from a snapshot becomes the leader.",
         expected: Expected::Pass,
