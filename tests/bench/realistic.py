@@ -1,6 +1,7 @@
 """Compares three Nethical nodes with OPA, Redis and replicated PostgreSQL, on the same conversations and rules.
 
 Prints every round and the medians as JSON. Fails if an action gets a wrong verdict or none.
+With --aged, it instead compares a cluster that has served many users with a new one.
 docs/operations/benchmarks.md describes the method.
 
 Requires Linux, and opa, redis-server and PostgreSQL's programs on the PATH. Run it on an idle machine.
@@ -21,6 +22,7 @@ import statistics
 import sys
 import time
 
+import aged
 import peers
 import shop
 from cluster import Client, eventually, resident_mib
@@ -84,8 +86,13 @@ async def watch_snapshots(cluster, sizes):
                     sizes[path, status.st_mtime_ns] = status.st_size
 
 
-async def measure_nethical(binary, tenants, seconds, rate):
+async def measure_nethical(binary, tenants, seconds, rate, earlier_users=None):
+    """If `earlier_users` is a number, each user has a budget, and that many are served before the measurement."""
     with shop.started(binary) as (cluster, keys):
+        if earlier_users is not None:
+            aged.set_user_budgets(cluster)
+        if earlier_users:
+            await aged.age(cluster, keys, earlier_users)
         callers = [shop.Caller(keys, tenant, number) for number, tenant in enumerate(tenants)]
         await closed_loop(callers, seconds / 10)
 
@@ -100,6 +107,7 @@ async def measure_nethical(binary, tenants, seconds, rate):
         lookups = cache_lookups(cluster) - lookups
         return results | {
             "peak_rss_mib": max(resident_mib(cluster.pid(node))[1] for node in shop.NODES),
+            "table_fill_percent": aged.fill_percent(cluster),
             "snapshots": len(snapshots),
             "snapshots_mib": sum(snapshots.values()) >> 20,
             "policy_cache_hit_percent": round(100 * lookups["hit"] / lookups.total(), 1),
@@ -132,13 +140,20 @@ def main():
     parser.add_argument("--connections", type=int, default=64, help="number of concurrent conversations")
     parser.add_argument("--rate", type=float, default=math.inf, help="actions per second; the default is no limit")
     parser.add_argument("--no-peers", action="store_true", help="measure only Nethical")
+    parser.add_argument("--aged", type=int, metavar="USERS", help="compare with a cluster that has served USERS users")
     options = parser.parse_args()
     # The pauses of the cycle collector would be measured as latency.
     gc.disable()
 
     tenants = [TENANTS[number % len(TENANTS)] for number in range(options.connections)]
     systems = {binary: functools.partial(measure_nethical, binary) for binary in options.binaries}
-    if not options.no_peers:
+    if options.aged:
+        systems = {
+            f"{binary}, {age}": functools.partial(measure_nethical, binary, earlier_users=users)
+            for binary in options.binaries
+            for age, users in [("new", 0), ("aged", options.aged)]
+        }
+    elif not options.no_peers:
         systems = {PEERS: measure_peers} | systems
 
     rounds = {name: [] for name in systems}
@@ -155,7 +170,8 @@ def main():
     print(json.dumps({"rounds": rounds, "medians": {name: medians(rounds[name]) for name in rounds}}, indent=2))
     if any(one["failed"] for results in rounds.values() for one in results):
         sys.exit("some actions got a wrong verdict or none")
-    if any(one.get("snapshots") == 0 for results in rounds.values() for one in results):
+    # A larger state is written less often, so a round of an aged cluster may include no snapshot.
+    if not options.aged and any(one.get("snapshots") == 0 for results in rounds.values() for one in results):
         sys.exit("a round was too short to include a snapshot; increase --seconds")
 
 
