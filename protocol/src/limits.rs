@@ -10,8 +10,6 @@
 //!
 //! The capacities of the tables that grow with traffic are in [`crate::tables`].
 
-use crate::tables::Table;
-
 /// Number of hash slots per home. An agent's slot is a hash modulo this number. Changing the number
 /// would move agents to other slots, so it must never change.
 pub const SLOTS: u16 = 4096;
@@ -409,9 +407,6 @@ const _: () = {
     // One tenant can use half of the memory for bodies.
     assert!(BODY_BYTES_MAX + OBSERVATION_BYTES_MAX + MEDIA_BYTES_MAX < BODIES_IN_FLIGHT_BYTES_MAX / 2);
     assert!(CLIENT_RETRY_MS_MAX < IDEMPOTENCY_WINDOW_MS && REQUEST_SKEW_MAX_MS < CLIENT_RETRY_MS_MAX);
-    // At 15,000 decisions per second, a partition must still store each request id for as long as
-    // SDKs retry it.
-    assert!(Table::RequestIds.spec().capacity as u64 > 15_000 * CLIENT_RETRY_MS_MAX / 1_000);
     // The leader must be able to keep an agent in memory for every queued action, because each
     // action may belong to a different agent.
     assert!(ACTORS_PER_GROUP_MAX >= QUEUED_PER_GROUP_MAX);
@@ -426,10 +421,6 @@ const _: () = {
     assert!(SEARCH_BYTES_MAX + ENTRY_BYTES_MAX + SEARCH_PAGE_MAX * 64 < FRAME_BYTES_MAX);
     assert!(CONTROL_STATE_BYTES_MAX * 2 < SNAPSHOT_BYTES_MAX as u64);
     assert!(SNAPSHOT_CHUNK_BYTES < FRAME_BYTES_MAX);
-    // An unreachable partition cannot report that it is full, so it must have room for all open erasures.
-    // Erasures that were accepted before the table was full may each add a whole path of the key tree.
-    let accepted_bytes = ERASURES_OPEN_MAX * (KEY_TREE_DEPTH as usize + 1) * 120;
-    assert!(crate::tables::Table::SubjectKeys.spec().capacity + accepted_bytes < SNAPSHOT_BYTES_MAX);
     assert!(RETENTION_S_MIN <= RETENTION_S_MAX && RETENTION_S_MAX < u64::MAX / 1_000_000_000);
     assert!(SLOTS.is_power_of_two());
 };

@@ -10,8 +10,8 @@ use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use crate::limits::{
-    CONTROL_STATE_BYTES_MAX, CREDENTIALS_PER_TENANT_MAX, ERASURES_OPEN_MAX, HOLDS_MAX, LEGAL_HOLDS_ACTIVE_MAX,
-    LIMITS_PER_TENANT_MAX, TENANTS_MAX,
+    CLIENT_RETRY_MS_MAX, CONTROL_STATE_BYTES_MAX, CREDENTIALS_PER_TENANT_MAX, ERASURES_OPEN_MAX, HOLDS_MAX,
+    KEY_TREE_DEPTH, LEGAL_HOLDS_ACTIVE_MAX, LIMITS_PER_TENANT_MAX, SNAPSHOT_BYTES_MAX, TENANTS_MAX,
 };
 use crate::probe;
 use crate::time::format_duration;
@@ -377,7 +377,8 @@ impl ControlTableUsage {
         let TableSpec { unit, effect, remedy, .. } = table.spec();
         let tenant = self.tenant.as_ref().map(|name| format!(" by tenant {name}")).unwrap_or_default();
         Some(format!(
-            "the table `{}` is {} % full ({used} of {capacity} {unit} used{tenant}); when it is full, {effect}; {remedy}",
+            "the table `{}` is {} % full ({used} of {capacity} {unit} used{tenant}); when it is full, {effect}; \
+             {remedy}",
             table.as_str(),
             self.percent()
         ))
@@ -387,3 +388,13 @@ impl ControlTableUsage {
 fn percent_of(used: u64, capacity: u64) -> u64 {
     used.saturating_mul(100).checked_div(capacity).unwrap_or(100)
 }
+
+const _: () = {
+    // At 15,000 decisions per second, a partition must still store each request id for as long as
+    // SDKs retry it.
+    assert!(Table::RequestIds.spec().capacity as u64 > 15_000 * CLIENT_RETRY_MS_MAX / 1_000);
+    // An unreachable partition cannot report that it is full, so it must have room for all open erasures.
+    // Erasures that were accepted before the table was full may each add a whole path of the key tree.
+    let accepted_bytes = ERASURES_OPEN_MAX * (KEY_TREE_DEPTH as usize + 1) * 120;
+    assert!(Table::SubjectKeys.spec().capacity + accepted_bytes < SNAPSHOT_BYTES_MAX);
+};
