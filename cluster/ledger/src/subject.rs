@@ -1,18 +1,17 @@
 //! The encryption keys of data subjects, and their erasure by crypto-shredding.
 //!
-//! The body of an action's audit record is encrypted with the keys of its subjects: its tenant, its
-//! agent, and the person that it concerns. The ledger stores these keys only *wrapped*, which means
-//! encrypted under the partition's key-encryption key (KEK; see `key_store`). A subject's first key needs no storage, because it is derived from a node of the
-//! partition's key tree (see `key_tree`). Tree nodes are also wrapped and are never
-//! stored in plaintext.
+//! The body of an action's audit record is encrypted with the keys of its subjects: its tenant, its agent,
+//! and the person that it concerns. The ledger stores these keys only *wrapped*, which means encrypted
+//! under the partition's key-encryption key (KEK; see `key_store`). A subject's first key needs no storage,
+//! because it is derived from a node of the partition's key tree (see `key_tree`). Tree nodes are also
+//! wrapped and are never stored in plaintext.
 //!
-//! An erasure revokes the subject's key at one log position. From then on, no node decrypts the
-//! bodies that were encrypted with that key. The partition then *punctures* its key tree: it
-//! replaces the subject's tree node with tree nodes from which only the other subjects' keys can be
-//! derived. Next, it rotates to a new KEK and rewraps the keys that depend on the old one. The erasure is complete
-//! when every replica has destroyed the old KEK, because the copies of the erased key in old logs
-//! and snapshots can then never be unwrapped. If an erased subject acts again, it gets a new,
-//! individually stored key.
+//! An erasure revokes the subject's key at one log position. From then on, no node decrypts the bodies that
+//! were encrypted with that key. The partition then *punctures* its key tree: it replaces the subject's
+//! tree node with tree nodes from which only the other subjects' keys can be derived. Next, it rotates to a
+//! new KEK and rewraps the keys that depend on the old one. The erasure is complete when every replica has
+//! destroyed the old KEK, because the copies of the erased key in old logs and snapshots can then never be
+//! unwrapped. If an erased subject acts again, it gets a new, individually stored key.
 //!
 //! This module only keeps track of keys. It cannot unwrap or create them.
 

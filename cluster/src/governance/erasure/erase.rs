@@ -1,8 +1,9 @@
 //! Completes erasures by crypto-shredding, which makes the records of a data subject unreadable by
 //! destroying the subject's key.
 //!
-//! Subject keys are derived from the nodes of a key tree. The tree nodes and stored keys are
-//! wrapped with bucket keys, and those with the partition's key-encryption key (KEK). The partition's leader takes four steps:
+//! Subject keys are derived from the nodes of a key tree. The tree nodes and stored keys are wrapped with
+//! bucket keys, and those with the partition's key-encryption key (KEK). The partition's leader takes four
+//! steps:
 //!
 //! 1. It changes the key tree so that the erased subjects' keys can no longer be derived
 //!    (puncturing).
