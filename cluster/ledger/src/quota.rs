@@ -469,9 +469,13 @@ impl Quota {
         }
         // If this partition is also the parent of a shared budget, the counter is that of the closed leases.
         let has_own_counter = !limit.is_leased || meter.is_refilling();
-        let bucket = self.buckets.get(&reserved.key).filter(|_| has_own_counter && is_refundable && unused > 0);
-        if let Some(bucket) = bucket.and_then(|bucket| meter.refunded(bucket, unused, reserved_at_ns, now_ns)) {
-            self.buckets.insert(reserved.key, bucket);
+        if has_own_counter
+            && is_refundable
+            && unused > 0
+            && let Some(bucket) = self.buckets.get(&reserved.key)
+            && let Some(refunded) = meter.refunded(bucket, unused, reserved_at_ns, now_ns)
+        {
+            self.buckets.insert(reserved.key, refunded);
         }
 
         // Charge the units that are due but not charged yet.

@@ -284,7 +284,9 @@ impl Topology {
             if old.spec.region != *region {
                 changes.push(format!("home {name} has moved from region {} to {region}", old.spec.region));
             }
-            if let Some(replicas) = old.spec.replicas.filter(|_| old.spec.replicas != new.spec.replicas) {
+            if let Some(replicas) = old.spec.replicas
+                && old.spec.replicas != new.spec.replicas
+            {
                 changes
                     .push(format!("home {name} no longer has {replicas} replicas, because it has too few new nodes"));
             }

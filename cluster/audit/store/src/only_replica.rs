@@ -135,7 +135,9 @@ impl AuditStore {
             let backed_up = from_backup.next();
             let lost_in_backup = backed_up.as_ref().and_then(|(leaf, _)| LeafV1::lost_hash(leaf));
             let hash = lost_in_backup.or(saved_hashes.get((index - segment_first) as usize).copied());
-            let record = if let Some(record) = backed_up.filter(|_| lost_in_backup.is_none()) {
+            let record = if let Some(record) = backed_up
+                && lost_in_backup.is_none()
+            {
                 record
             } else if let Some(record) = intact.find(index, hash) {
                 record.clone()

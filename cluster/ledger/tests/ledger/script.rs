@@ -153,13 +153,11 @@ impl Script {
             "grant" => {
                 // Scripts do not name the lifetime of a non-refilling limit. A child that has received
                 // a grant reports the one that the parent opened.
-                let opened_ns = self
-                    .bench
-                    .ledger
-                    .granted_lifetime(&lease, child)
-                    .filter(|_| granted > 0)
-                    .map(|lifetime| lifetime.start_ns);
-                let counters = CountersV1 { lifetime_start_ns: opened_ns.unwrap_or(lifetime_start_ns), ..counters };
+                let lifetime_start_ns = match self.bench.ledger.granted_lifetime(&lease, child) {
+                    Some(opened) if granted > 0 => opened.start_ns,
+                    _ => lifetime_start_ns,
+                };
+                let counters = CountersV1 { lifetime_start_ns, ..counters };
                 let waiting_units = count("waiting")?.max(needed_units);
                 let pinned_units = count("pinned")?;
                 let pinned_ns = 0;

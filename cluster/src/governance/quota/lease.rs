@@ -217,7 +217,9 @@ async fn prefetch(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, due: Leas
     if fetched.is_err() || counters.lifetime_start_ns == request.counters.lifetime_start_ns {
         return;
     }
-    if let Some(next_request) = next_request.filter(|_| counters.debt() > 0) {
+    if let Some(next_request) = next_request
+        && counters.debt() > 0
+    {
         sometimes!(true, "a lease's new incarnation took over its debt");
         let _ = fetch_once(quota, leader_state, next_request).await;
     } else if counters.credited > 0 {
