@@ -134,13 +134,14 @@ tables! {
             all others are under a hold, are terminated, or were denied in the last hour",
         remedy: "release the stopped agents, and name conversations in `session` instead of in the agent id",
     }
-    /// The usage counters of limits, about 110 B each, or up to 600 B for a rolling window.
+    /// The usage counters of limits, about 130 B each, or up to 600 B for a rolling window.
     Counters = "counters" {
         capacity: 1_048_576,
         unit: "counters",
         when_full: WhenFull::Reject,
         effect: "an action that needs a new counter is blocked with `counters-full`",
-        remedy: "remove a limit that has many keys or shorten its window",
+        remedy: "remove a limit that has many keys, shorten its window, or let the counters of sessions expire sooner \
+            with `nethical tenant put TENANT --session-idle DURATION`",
     }
     /// The leases on the counters of shared limits that are in use, about 300 B each. Granted and received
     /// leases are counted separately. Idle leases are closed early once the table is a quarter full.

@@ -759,6 +759,9 @@ pub struct BucketKey {
     pub tenant: KeyedId,
     /// The agent, if the limit's key includes the agent or the session. Otherwise `KeyedId::NONE`.
     pub agent: KeyedId,
+    /// The session, if the counter belongs to a budget per session and expires with that session.
+    /// Otherwise `KeyedId::NONE`.
+    pub session: KeyedId,
 }
 
 /// Identifies a lease, which belongs to one counter of a shared limit and to one time window. The

@@ -9,9 +9,9 @@
 //! - A soft limit never denies an action. It counts every allowed action, even beyond its cap.
 //! - A partition stores a bounded number of counters, and each tenant has a fair share of them
 //!   ([`crate::share`]). An action may need a new counter after its tenant has used up that share.
-//!   An enforced limit then denies the action, and a shadow or soft limit does not count it. The
-//!   counters of a lifetime cap are removed only when the limit is removed. All other counters are
-//!   removed once their usage is zero.
+//!   An enforced limit then denies the action, and a shadow or soft limit does not count it.
+//! - A counter is removed once its usage is zero or its limit is removed. The counter of a budget per
+//!   session is also removed once that session has expired, but not when it is evicted.
 //! - Reserved units are charged like any other cost. When the reservation is settled, the actual
 //!   usage replaces them ([`Quota::settle_reserved_units`]).
 //! - A concurrency limit counts reservations. An action without a reservation is allowed only if
@@ -43,6 +43,7 @@ use nethical_protocol::tables::Table;
 use crate::command::{ActorKeys, CostV1};
 use crate::outcome::{QuotaV1, SettledQuotaV1};
 use crate::quota::check::{LimitCheck, QuotaCheck, ReservedUnits, limit_state_of};
+use crate::sessions::SessionKey;
 use crate::share::{FairMap, TenantOwned};
 
 pub mod bucket;
@@ -69,10 +70,6 @@ pub use crate::command::BucketKey;
 use bucket::{Bucket, CapacityCheck};
 use lease::{Leases, slot_of_lease};
 use table::{Limit, LimitTable};
-
-/// Number of counters that are checked for removal after each decision. A fixed number keeps the
-/// cleanup cost per decision small and constant.
-const SWEPT_PER_DECISION: usize = 2;
 
 /// The attributes of an action that determine which limits match it and which counters it is
 /// charged to.
@@ -124,6 +121,14 @@ impl Claim {
 impl<V> TenantOwned<V> for BucketKey {
     fn tenant(&self, _: &V) -> KeyedId {
         self.tenant
+    }
+}
+
+impl BucketKey {
+    /// Returns the session with which the counter expires, if there is one.
+    pub(crate) fn session_key(&self) -> Option<SessionKey> {
+        let agent = ActorKeys { slot: self.slot, tenant: self.tenant, agent: self.agent };
+        if self.session.is_none() { None } else { Some(SessionKey { agent, id: self.session }) }
     }
 }
 
@@ -180,7 +185,9 @@ impl LimitSubject<'_> {
         let number = limit.definition.number;
         let slot = if limit.is_leased { slot_of_lease(number, key) } else { self.actor.slot };
         let agent = if KeyPart::selects_one_agent(&limit.definition.key) { self.actor.agent } else { KeyedId::NONE };
-        BucketKey { slot, limit: number, created_rev: limit.created_rev, key, tenant, agent }
+        let expires_with_session = limit.is_budget() && limit.definition.key.contains(&KeyPart::Session);
+        let session = if expires_with_session { self.session } else { KeyedId::NONE };
+        BucketKey { slot, limit: number, created_rev: limit.created_rev, key, tenant, agent, session }
     }
 
     fn claim(&self, cost: u64) -> Claim {
@@ -371,24 +378,19 @@ impl Quota {
     /// Charges the checked limits if the action is allowed, and returns their state, ordered by
     /// limit number.
     ///
-    /// This also sweeps a few counters; see [`Quota::sweep`]. If more than `LIMITS_MATCHING_MAX`
-    /// limits match, all of them are still checked and charged. Only the returned list is
-    /// truncated, and it keeps violated limits in preference to others.
+    /// If more than `LIMITS_MATCHING_MAX` limits match, all of them are still checked and charged.
+    /// Only the returned list is truncated, and it keeps violated limits in preference to others.
     pub fn commit(&mut self, mut quota_check: QuotaCheck, is_allowed: bool) -> Vec<QuotaV1> {
         let now_ns = quota_check.now_ns;
-        let mut created_counters = 0;
         if is_allowed {
             for limit_check in &mut quota_check.limit_checks {
                 if limit_check.is_charged() {
-                    created_counters += usize::from(self.charge(limit_check, now_ns));
+                    self.charge(limit_check, now_ns);
                 } else if let Some(lease) = limit_check.lease {
                     self.leases.unpin(&lease, limit_check.cost);
                 }
             }
         }
-        // The sweep visits more counters than were just created, so unused counters cannot
-        // accumulate.
-        self.sweep(now_ns, SWEPT_PER_DECISION + 2 * created_counters);
         limit_states(quota_check.limit_checks)
     }
 
@@ -403,9 +405,8 @@ impl Quota {
         limit_states(quota_check.limit_checks)
     }
 
-    /// Charges one counter and updates `limit_check` accordingly. Returns `true` if the counter was
-    /// created.
-    fn charge(&mut self, limit_check: &mut LimitCheck, now_ns: u64) -> bool {
+    /// Charges one counter and updates `limit_check` accordingly.
+    fn charge(&mut self, limit_check: &mut LimitCheck, now_ns: u64) {
         let bucket = self.project_charge(limit_check, now_ns);
         if let Some(lease) = limit_check.lease {
             match limit_check.mode {
@@ -413,8 +414,9 @@ impl Quota {
                 _ => self.leases.overdraw(lease, limit_check.meter, limit_check.cost, now_ns),
             }
         }
-        let Some(bucket) = bucket else { return false };
-        self.buckets.insert(limit_check.key, bucket).is_none()
+        if let Some(bucket) = bucket {
+            self.buckets.insert(limit_check.key, bucket);
+        }
     }
 
     /// Updates `limit_check` as if the limit had been charged. Returns the counter's new value, or
@@ -496,13 +498,16 @@ impl Quota {
         Some(SettledQuotaV1 { quota: limit_state_of(&limit_check), uncharged: used - due })
     }
 
-    /// Visits the next `count` counters in round-robin order, and removes any that are unused or
-    /// belong to a removed limit. This does not change any verdict under the active limits.
-    pub fn sweep(&mut self, now_ns: u64, count: usize) {
+    /// Visits the next `count` counters in round-robin order, and removes any that are unused, or
+    /// belong to a removed limit or an expired session.
+    pub fn sweep(&mut self, now_ns: u64, count: usize, has_expired: impl Fn(&SessionKey) -> bool) {
         self.sweep_denials(now_ns, count);
         let limits = &self.limits;
         self.swept_to = self.buckets.sweep(self.swept_to, count, |key, bucket, _| {
             let Some(limit) = limits.get_version(key.limit, key.created_rev) else { return true };
+            if key.session_key().is_some_and(|session| has_expired(&session)) {
+                return true;
+            }
             let at_ns = if limit.is_leased { now_ns.saturating_sub(close::WINDOW_GRACE_NS) } else { now_ns };
             limit.meter(at_ns).used(Some(bucket), at_ns) == 0
         });

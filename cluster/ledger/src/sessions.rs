@@ -8,7 +8,7 @@
 //! before that, sessions are evicted. An evicted session must not look like a new one, because its
 //! history may have stopped an action. It therefore leaves a *tombstone*, which records the kinds of
 //! history that it had ([`LostHistory`]). If it returns before it would have expired, the checks that
-//! need those kinds assume the worst.
+//! need those kinds assume the worst. Its counters stay in their own table until it has expired.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -214,8 +214,19 @@ impl SessionTable {
         if let Some(entry) = self.get(key, now_ns, idle_times) {
             return entry.taint.clone();
         }
-        let lost = self.tombstones.get(key, now_ns, idle_times.of(key.agent.tenant));
-        if lost == LostHistory::NONE { EMPTY.clone() } else { Arc::new(SessionTaint::resumed(lost)) }
+        match self.tombstones.get(key, now_ns, idle_times.of(key.agent.tenant)) {
+            Some(lost) if lost != LostHistory::NONE => Arc::new(SessionTaint::resumed(lost)),
+            _ => EMPTY.clone(),
+        }
+    }
+
+    /// Returns `true` if a session that was once stored is known to have expired. That is unknown while its
+    /// tenant's history is shorter than the idle time.
+    pub fn has_expired(&self, key: &SessionKey, now_ns: u64, idle_times: IdleTimes<'_>) -> bool {
+        let idle_ns = idle_times.of(key.agent.tenant);
+        self.get(key, now_ns, idle_times).is_none()
+            && self.tombstones.is_complete(key.agent.tenant, now_ns, idle_ns)
+            && self.tombstones.get(key, now_ns, idle_ns).is_none()
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&SessionKey, &SessionEntry)> {
@@ -243,17 +254,17 @@ impl SessionTable {
         idle_times: IdleTimes<'_>,
     ) {
         let key = decide.session_key();
-        let bytes_max = self.order.capacity_bytes().max(self.bytes().saturating_sub(EXTRA_EVICTED_BYTES));
+        let bytes_max = self.bytes_after_eviction();
 
         if self.get(&key, now_ns, idle_times).is_none() {
-            let taint = self.taint(&key, now_ns, idle_times);
             // A resumed session is always stored, because its tombstone may expire while it is in use.
-            let is_resumed = taint.lost() != LostHistory::NONE;
+            let is_resumed = self.tombstones.get(&key, now_ns, idle_times.of(key.agent.tenant)).is_some();
             sometimes!(is_resumed, "an evicted session was resumed");
             let has_labels = decided.verdict.is_allowed() && decide.evaluation.features.labels != 0;
             if !is_resumed && !has_labels && decide.taint_update.is_none() {
                 return;
             }
+            let taint = self.taint(&key, now_ns, idle_times);
             self.insert(key, SessionEntry { taint, user: decide.user, last_action_ns: now_ns, ..Default::default() });
         }
 
@@ -264,6 +275,23 @@ impl SessionTable {
         self.reindex(&key, Some(old), Some(new));
 
         self.evict(bytes_max, now_ns, idle_times);
+    }
+
+    /// Stores a session even if it has no history, and restarts its idle time. Its counters expire with it.
+    pub fn touch(&mut self, key: SessionKey, user: KeyedId, now_ns: u64, idle_times: IdleTimes<'_>) {
+        let bytes_max = self.bytes_after_eviction();
+        let entry = match self.get(&key, now_ns, idle_times) {
+            Some(entry) => entry.clone(),
+            None => SessionEntry { taint: self.taint(&key, now_ns, idle_times), user, ..SessionEntry::default() },
+        };
+        self.insert(key, SessionEntry { last_action_ns: now_ns, ..entry });
+        self.evict(bytes_max, now_ns, idle_times);
+    }
+
+    /// Returns the size that the table may have after the next change. That is its capacity, unless it is
+    /// far above that.
+    fn bytes_after_eviction(&self) -> usize {
+        self.order.capacity_bytes().max(self.bytes().saturating_sub(EXTRA_EVICTED_BYTES))
     }
 
     /// Marks the flagged messages of the action with this digest as approved.
@@ -353,9 +381,8 @@ impl SessionTable {
             && let Some(entry) = self.remove(&key)
         {
             let idle_ns = idle_times.of(agent.tenant);
-            let lost = entry.history(now_ns);
-            if lost != LostHistory::NONE && !entry.has_expired(now_ns, idle_ns) {
-                self.tombstones.insert(&key, lost, entry.idle_since_ns(idle_ns), now_ns, idle_ns);
+            if !entry.has_expired(now_ns, idle_ns) {
+                self.tombstones.insert(&key, entry.history(now_ns), entry.idle_since_ns(idle_ns), now_ns, idle_ns);
             }
         }
     }

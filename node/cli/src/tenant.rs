@@ -160,7 +160,8 @@ pub struct PutArgs {
     #[arg(long, value_name = "ALIAS=TOOL", num_args = 0..=1, value_delimiter = ',', value_parser = parse_alias)]
     tool_aliases: Option<Vec<(String, String)>>,
     /// Time without an action after which a session expires, from 1m to 30d (the default). Its id then
-    /// starts a new history, so choose a time after which your conversations do not continue.
+    /// starts a new history, and its budgets per session start again, so choose a time after which your
+    /// conversations do not continue.
     #[arg(long, value_parser = time_args::seconds_in_range(SESSION_IDLE_S_MIN, SESSION_IDLE_S_MAX), value_name = "DURATION")]
     session_idle: Option<u64>,
     /// Skip the confirmation prompt for a shorter retention period.

@@ -19,6 +19,7 @@ use nethical_protocol::ids::LimitNumber;
 use super::Ledger;
 use crate::command::{ChargeV1, LeaseDemandV1};
 use crate::outcome::{ChargedLimitV1, OutcomeV1, Stale};
+use crate::sessions::IdleTimes;
 
 impl Ledger {
     /// Applies reported usage or an adjustment to the matching budgets.
@@ -48,6 +49,11 @@ impl Ledger {
             return OutcomeV1::Stale(stale);
         }
         self.quota.apply_charge(&mut limits, self.now_ns);
+        if let Some(session) = limits.iter().find_map(|limit| limit.key.session_key()) {
+            self.sessions.touch(session, charge.user, self.now_ns, IdleTimes(&self.tenants));
+        }
+        // The sweep visits more counters than were just created, so unused ones cannot accumulate.
+        self.sweep_counters(2 * limits.len());
         OutcomeV1::Charged(limits)
     }
 

@@ -102,16 +102,24 @@ impl Ledger {
         self.quota.make_room_for_leases(&quota_check);
         let prefetches =
             if is_allowed { self.quota.prefetches_for(&quota_check, decide.is_critical) } else { Vec::new() };
+        let counted_session = quota_check.counted_session();
+        let counters_before = self.quota.buckets.len();
         let quota = self.quota.commit(quota_check, is_allowed);
+        let created_counters = self.quota.buckets.len() - counters_before;
         if is_allowed && decide.reserves() {
             self.reserve(decide, reserved_units);
         }
 
         self.apply_review(decide, review, decided.verdict);
         self.propose_targets(decide, &decided);
+        if let Some(session) = counted_session {
+            self.sessions.touch(session, decide.user, self.now_ns, IdleTimes(&self.tenants));
+        }
         self.store_session(decide, &decided);
         self.record_key_uses(decide);
 
+        // The sweep visits more counters than were just created, so unused ones cannot accumulate.
+        self.sweep_counters(SWEPT_PER_DECISION + 2 * created_counters);
         self.sweep_agents(SWEPT_PER_DECISION);
         self.offenders.sweep(self.now_ns, SWEPT_PER_DECISION);
         OutcomeV1::Decided(DecidedV1 { quota, prefetches, ..decided })

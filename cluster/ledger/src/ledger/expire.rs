@@ -105,12 +105,18 @@ impl Ledger {
     /// Handles a `Tick` by sweeping obsolete counters, agents, sessions and targets. Items that were due
     /// have already been expired by the time this runs.
     pub(super) fn tick(&mut self) -> OutcomeV1 {
-        self.quota.sweep(self.now_ns, SWEPT_PER_TICK);
+        self.sweep_counters(SWEPT_PER_TICK);
         self.sweep_agents(SWEPT_PER_TICK);
         self.sessions.sweep(self.now_ns, SWEPT_PER_TICK, IdleTimes(&self.tenants));
         self.offenders.sweep(self.now_ns, SWEPT_PER_TICK);
         self.targets.sweep(self.now_ns, SWEPT_PER_TICK);
         OutcomeV1::NoEffect
+    }
+
+    /// Visits the next `count` counters, and deletes those that are obsolete.
+    pub(super) fn sweep_counters(&mut self, count: usize) {
+        let idle_times = IdleTimes(&self.tenants);
+        self.quota.sweep(self.now_ns, count, |session| self.sessions.has_expired(session, self.now_ns, idle_times));
     }
 
     /// Visits the next `count` agents in round-robin order. Deletes those that have been idle for a

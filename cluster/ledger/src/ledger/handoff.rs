@@ -223,7 +223,7 @@ impl Ledger {
 
             let limit = LimitNumber(0);
             let created_rev = ControlRevision(0);
-            let first_key = BucketKey { slot, limit, created_rev, key: none, tenant: none, agent: none };
+            let first_key = BucketKey { slot, limit, created_rev, key: none, tenant: none, agent: none, session: none };
             for (key, bucket) in self.quota.buckets.take_from(first_key, |key| key.slot == slot) {
                 part.quota.buckets.insert(key, bucket);
             }

@@ -269,7 +269,7 @@ impl Ledger {
                     }
                 }
                 // The sweep visits more counters than were just created, so unused ones cannot accumulate.
-                self.quota.sweep(now_ns, 2 * ready.len());
+                self.sweep_counters(2 * ready.len());
             }
             CloseStepV1::Forget(lifetimes) => {
                 for (lease, start_ns) in lifetimes.iter().take(LEASES_PER_CLOSE_MAX) {
@@ -297,7 +297,7 @@ impl Ledger {
         let meter = limit.usable_meter(demand.is_critical, self.now_ns);
         self.quota.sweep_leases(&demand.lease, self.now_ns);
         if self.quota.is_full_for_counter(&demand.lease, meter) {
-            self.quota.sweep(self.now_ns, SWEPT_PER_DECISION);
+            self.sweep_counters(SWEPT_PER_DECISION);
             if self.quota.is_full_for_counter(&demand.lease, meter) {
                 return OutcomeV1::LeaseTableFull;
             }

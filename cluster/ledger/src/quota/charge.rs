@@ -128,8 +128,6 @@ impl Quota {
             }
             charged_limit.quota = self.limit_state(&limit, charged_limit.key, now_ns);
         }
-        // The sweep visits more counters than were just created, so unused ones cannot accumulate.
-        self.sweep(now_ns, 2 * planned.len());
     }
 
     fn limit_state(&self, limit: &Limit, key: BucketKey, now_ns: u64) -> QuotaV1 {

@@ -7,6 +7,7 @@ use crate::command::LeaseKey;
 use crate::outcome::{QuotaV1, ReasonV1};
 use crate::quota::BucketKey;
 use crate::quota::bucket::{CapacityCheck, Meter};
+use crate::sessions::SessionKey;
 
 /// The result of checking an action against one matching limit.
 #[derive(Debug, Clone, Copy)]
@@ -89,6 +90,11 @@ impl LimitCheck {
 }
 
 impl QuotaCheck {
+    /// Returns the action's session, if a counter that expires with it was checked.
+    pub(crate) fn counted_session(&self) -> Option<SessionKey> {
+        self.limit_checks.iter().find_map(|limit_check| limit_check.key.session_key())
+    }
+
     /// For each shared limit whose local lease is too small, checks the action against the total
     /// usage that the parent partition last reported. This is for dry runs, which do not contact
     /// the parent.

@@ -231,7 +231,7 @@ impl Quota {
 /// Returns the key of the counter that the parent keeps for a lease.
 pub(super) fn counter_of(lease: &LeaseKey) -> BucketKey {
     let LeaseKey { slot, limit, created_rev, key, tenant, .. } = *lease;
-    BucketKey { slot, limit, created_rev, key, tenant, agent: KeyedId::NONE }
+    BucketKey { slot, limit, created_rev, key, tenant, agent: KeyedId::NONE, session: KeyedId::NONE }
 }
 
 /// Returns the key of the account for a request. Each lifetime of a lease has its own account. If

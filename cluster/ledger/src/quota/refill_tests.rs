@@ -56,6 +56,7 @@ impl LeaseModel {
             key,
             tenant: KeyedId::NONE,
             agent: KeyedId::NONE,
+            session: KeyedId::NONE,
         };
         let lease = LeaseKey::for_counter(counter, 0);
         Self {

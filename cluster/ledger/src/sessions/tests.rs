@@ -101,7 +101,7 @@ fn bury(tombstones: &mut Tombstones, tenant: u64, numbers: std::ops::Range<u64>)
 }
 
 fn is_buried(tombstones: &Tombstones, tenant: u64, number: u64) -> bool {
-    tombstones.get(&key(tenant, 1, number), 0, IDLE_NS) != LostHistory::NONE
+    tombstones.get(&key(tenant, 1, number), 0, IDLE_NS).is_some()
 }
 
 #[test]

@@ -74,8 +74,9 @@ impl Filter {
         indexes.find(|index| self.slots[*index] == 0 || self.slots[*index] >> LostHistory::BITS == hash.fingerprint)
     }
 
-    fn get(&self, hash: SessionHash) -> LostHistory {
-        self.find(hash).map_or(LostHistory::NONE, |index| LostHistory::from_bits(self.slots[index]))
+    fn get(&self, hash: SessionHash) -> Option<LostHistory> {
+        let slot = self.slots[self.find(hash)?];
+        if slot == 0 { None } else { Some(LostHistory::from_bits(slot)) }
     }
 
     /// Adds a session, or merges it with one that has the same fingerprint. Returns `false` if there is no room.
@@ -96,6 +97,7 @@ impl Filter {
 #[derive(Debug, Clone, Copy)]
 struct SessionHash {
     position: u32,
+    /// Never 0, so that a tombstone without any history differs from an unused slot.
     fingerprint: u32,
 }
 
@@ -103,7 +105,8 @@ impl SessionHash {
     fn of(key: &SessionKey) -> Self {
         let digest = Sha256::new_with_prefix(key.agent.agent.0).chain_update(key.id.0).finalize();
         let (words, _) = digest.as_chunks::<4>();
-        Self { position: u32::from_le_bytes(words[0]), fingerprint: u32::from_le_bytes(words[1]) >> LostHistory::BITS }
+        let fingerprint = u32::from_le_bytes(words[1]) >> LostHistory::BITS;
+        Self { position: u32::from_le_bytes(words[0]), fingerprint: fingerprint.max(1) }
     }
 }
 
@@ -164,17 +167,24 @@ impl Tombstones {
         is_valid
     }
 
-    /// Returns the history that a session has lost, which is nothing for a session that was not evicted.
-    pub(super) fn get(&self, key: &SessionKey, now_ns: u64, idle_ns: u64) -> LostHistory {
-        let mut lost = LostHistory::NONE;
-        let Some(filters) = self.filters.get(&key.agent) else { return lost };
+    /// Returns the history that a session has lost, or `None` if it has no tombstone.
+    pub(super) fn get(&self, key: &SessionKey, now_ns: u64, idle_ns: u64) -> Option<LostHistory> {
+        let filters = self.filters.get(&key.agent)?;
         let hash = SessionHash::of(key);
+        let mut lost = None;
         for filter in filters {
-            if !filter.has_expired(now_ns, idle_ns) {
-                lost |= filter.get(hash);
+            if !filter.has_expired(now_ns, idle_ns)
+                && let Some(kinds) = filter.get(hash)
+            {
+                lost = Some(lost.unwrap_or(LostHistory::NONE) | kinds);
             }
         }
         lost
+    }
+
+    /// Returns `true` if each of a tenant's evicted sessions has a tombstone or has expired.
+    pub(super) fn is_complete(&self, tenant: KeyedId, now_ns: u64, idle_ns: u64) -> bool {
+        self.forgotten_until_ns.get(&tenant).is_none_or(|until_ns| until_ns.saturating_add(idle_ns) <= now_ns)
     }
 
     /// Remembers a session until `idle_ns` after its last action, or somewhat longer.

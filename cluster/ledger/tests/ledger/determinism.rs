@@ -353,4 +353,4 @@ fn the_digest_of_a_known_history_is_pinned() {
     assert_eq!(hex::encode(bench.ledger.digest()), PINNED_DIGEST);
 }
 
-const PINNED_DIGEST: &str = "f922713c7fa4c4535d1dff2b69a9b7936e764852341eef26e704b0be01e284eb";
+const PINNED_DIGEST: &str = "67101b669e11ea69f3622b937e1c9664f190eee444b793599312580575fab336";

@@ -7,7 +7,7 @@ use nethical_ledger::offenders::DISCARDED_LEAF_INDEX_MIN;
 use nethical_ledger::outcome::{DecidedV1, OutcomeV1, ReasonV1, Stale};
 use nethical_ledger::taint::{LostHistory, Origin};
 use nethical_protocol::action::ActionKind;
-use nethical_protocol::control::{ControlUpdate, LimitKind, LimitUpdate, Placement, TenantUpdate};
+use nethical_protocol::control::{ControlUpdate, KeyPart, LimitKind, LimitUpdate, Placement, TenantUpdate};
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{KeyedId, LimitNumber};
 use nethical_protocol::limits::{APPROVALS_PENDING_PER_USER_MAX, RESERVATIONS_PER_USER_MAX, SESSION_IDLE_S_MAX};
@@ -161,6 +161,50 @@ fn one_users_flood_of_sessions_evicts_no_other_user() {
         bench.decide(observation(&bench, customer, 1));
     }
     assert_eq!(lost_by(&bench, 499), LostHistory::NONE);
+}
+
+/// Returns a ledger with one limit of one request per `key`, and sessions that expire after an hour.
+fn with_session_limit(kind: LimitKind, key: &[KeyPart]) -> Bench {
+    let mut bench = Bench::ready();
+    let update = TenantUpdate { session_idle_s: 3_600, ..TenantUpdate::new(id("t"), Placement::Single) };
+    bench.apply_update(ControlUpdate::Tenant(update));
+    bench.apply_update(ControlUpdate::Limit(LimitUpdate { key: key.to_vec(), ..limit(1, "requests", kind) }));
+    bench
+}
+
+#[test]
+fn the_counters_of_expired_sessions_make_room_for_new_ones() {
+    set_capacities(&[(Table::Counters, 100)]);
+    let year = LimitKind::Budget { cap: 1, window_s: 365 * 86_400 };
+    for kind in [LimitKind::Lifetime { cap: 1 }, year] {
+        for key in [&[KeyPart::Session][..], &[KeyPart::Session, KeyPart::Tool]] {
+            let mut bench = with_session_limit(kind, key);
+            for customer in 0..500 {
+                bench.now_ns += 300 * SECOND_NS;
+                assert_eq!(bench.decide(action(&bench, customer)).verdict, Verdict::Allow, "{kind:?} {customer}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_session_keeps_its_counter_while_it_is_used_evicted_or_forgotten() {
+    for (sessions_bytes, tombstones_bytes) in [(1 << 20, 1 << 20), (4_096, 1 << 20), (4_096, 1_024)] {
+        set_capacities(&[(Table::Sessions, sessions_bytes), (Table::EvictedSessions, tombstones_bytes)]);
+        let mut bench = with_session_limit(LimitKind::Lifetime { cap: 1 }, &[KeyPart::Session]);
+        assert_eq!(bench.decide(action(&bench, 0)).verdict, Verdict::Allow);
+
+        for customer in 1..1_000 {
+            bench.now_ns += 20 * SECOND_NS;
+            bench.decide(action(&bench, customer));
+            bench.apply(HeaderV1::Tick);
+            if customer % 150 == 0 {
+                // The limit does not count this action, but the session is still in use.
+                bench.decide(DecideV1 { costs: Vec::new(), ..action(&bench, 0) });
+            }
+        }
+        assert_eq!(bench.decide(action(&bench, 0)).verdict, Verdict::Block, "{sessions_bytes} {tombstones_bytes}");
+    }
 }
 
 fn escalated(bench: &Bench, customer: usize) -> DecideV1 {
