@@ -229,6 +229,9 @@ impl Ledger {
         self.version = entry.version;
         if entry.term != log_term && !probe::planted("older-term-accepted") {
             sometimes!(true, "an entry of another term was refused");
+            for command in &entry.commands {
+                self.record_keys_of_rejected(&command.header);
+            }
             let stale = Applied { outcome: OutcomeV1::Stale(Stale::Term), leaf_index: None };
             return vec![stale; entry.commands.len()];
         }
@@ -278,6 +281,7 @@ impl Ledger {
             HeaderV1::RecordReveal(reveal) => self.record_reveal(reveal),
         };
         if !outcome.adds_leaf() {
+            self.record_keys_of_rejected(&command.header);
             return Applied { outcome, leaf_index: None };
         }
 

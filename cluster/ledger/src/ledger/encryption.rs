@@ -5,7 +5,7 @@ use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::sometimes;
 
 use super::Ledger;
-use crate::command::{ActorKeys, DecideV1, RevealV1};
+use crate::command::{ActorKeys, DecideV1, HeaderV1, RevealV1};
 use crate::outcome::{OutcomeV1, Stale};
 use crate::subject::{BodyEncryptionV1, ErasureState, KeyUseV1, SubjectId, SubjectKeys};
 
@@ -40,6 +40,32 @@ impl Ledger {
     pub(super) fn record_key_uses(&mut self, decide: &DecideV1) {
         for (id, key_use) in keys_of(&decide.actor, decide.encryption.as_ref()) {
             self.subjects.record_key_use(id, key_use);
+        }
+    }
+
+    /// Records the keys of a command that has added no audit record. Its body is still in the Raft log
+    /// and in backups, so an erasure must destroy these keys too.
+    pub(super) fn record_keys_of_rejected(&mut self, header: &HeaderV1) {
+        let (actor, encryption) = match header {
+            HeaderV1::Decide(decide) => (&decide.actor, &decide.encryption),
+            HeaderV1::Charge(charge) => (&charge.actor, &charge.encryption),
+            HeaderV1::ChangeTargets(change) => (&change.actor, &change.encryption),
+            HeaderV1::PlaceHold(hold) | HeaderV1::LiftHold(hold) if hold.encryption.is_some() => {
+                return self.record_unless_erased(&subject_id(&hold.actor));
+            }
+            // The other commands have no body, or use the keys of an earlier record.
+            _ => return,
+        };
+        for (id, _) in keys_of(actor, encryption.as_ref()) {
+            self.record_unless_erased(&id);
+        }
+    }
+
+    /// Records the use of a subject's derived key. After an erasure, only stored keys can be recovered.
+    fn record_unless_erased(&mut self, id: &SubjectId) {
+        let (generation, _) = self.subjects.key(id);
+        if generation == 0 {
+            self.subjects.record_derived_key_use(id);
         }
     }
 

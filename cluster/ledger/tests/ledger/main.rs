@@ -8,6 +8,7 @@ mod budget_state;
 mod closed_leases;
 mod determinism;
 mod dry_run;
+mod erasure;
 mod handoff;
 mod homes;
 mod model;
