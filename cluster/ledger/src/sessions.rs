@@ -18,8 +18,8 @@ use imbl::{OrdMap, OrdSet};
 
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::control::TenantUpdate;
-use nethical_protocol::ids::KeyedId;
-use nethical_protocol::limits::SESSION_IDLE_S_MAX;
+use nethical_protocol::ids::{KeyedId, Slot};
+use nethical_protocol::limits::{SESSION_IDLE_S_MAX, SLOTS};
 use nethical_protocol::sometimes;
 use nethical_protocol::tables::Table;
 
@@ -405,9 +405,15 @@ impl SessionTable {
         }
     }
 
-    /// Deletes the sessions of an agent that is being erased.
+    /// Deletes the sessions of an agent that is being erased. Most erasures concern a person instead, so
+    /// this searches each slot for the agent before it visits all agents.
     pub fn delete_agent(&mut self, tenant: KeyedId, agent: KeyedId) {
-        self.split_off(|key| key.tenant == tenant && key.agent == agent);
+        for slot in 0..SLOTS {
+            let key = AgentKey { slot: Slot(slot), tenant, agent };
+            if self.order.bytes_of(&key) > 0 || self.tombstones.has_agent(&key) {
+                self.split_off(|other| *other == key);
+            }
+        }
     }
 
     /// Deletes the sessions of a tenant that is being deleted.

@@ -1,7 +1,5 @@
 //! Tests of the order of eviction, and of the tombstones that it leaves.
 
-use nethical_protocol::ids::Slot;
-
 use super::*;
 use crate::command::TaintUpdateV1;
 

@@ -144,6 +144,10 @@ impl Tombstones {
         self.order.bytes()
     }
 
+    pub(super) fn has_agent(&self, agent: &AgentKey) -> bool {
+        self.filters.contains_key(agent)
+    }
+
     /// Returns one of the tenants whose tombstones take the most memory.
     pub fn largest_tenant(&self) -> Option<KeyedId> {
         self.order.next_agent().map(|agent| agent.tenant)
