@@ -235,7 +235,7 @@ pub struct TableUsage {
     /// The table.
     pub table: Table,
     /// The used capacity. If the table rejects entries when it is full, only the tenant or agent that has
-    /// the most is counted, because it is rejected first.
+    /// the most is counted, because it is rejected first, unless the whole table is fuller.
     pub used: u64,
     /// The value of `used` at which the table is full.
     pub capacity: u64,

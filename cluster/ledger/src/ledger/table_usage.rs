@@ -21,12 +21,14 @@ impl Fill {
         Self { used: shares.total(), capacity, tenant: shares.largest() }
     }
 
-    /// Returns how much of its fair share the largest tenant uses. See [`TenantShares::admits`].
+    /// Returns how much of its fair share the largest tenant uses (see [`TenantShares::admits`]), or the
+    /// level of the whole table if that is higher. The share of many similar tenants fills only at the end.
     fn of_largest_tenant(shares: &TenantShares, capacity: usize) -> Self {
         let tenant = shares.largest();
         let used = tenant.map_or(0, |tenant| shares.permits_of(tenant));
         let used_by_others = shares.total() - used;
-        Self { used, capacity: capacity.saturating_sub(used_by_others).div_ceil(2), tenant }
+        let share = capacity.saturating_sub(used_by_others).div_ceil(2).max(used);
+        Self { used, capacity: share, tenant }.fuller(Self::of_all_tenants(shares, capacity))
     }
 
     /// Returns the fill level of the agent that has the most entries.
@@ -79,5 +81,29 @@ impl Ledger {
         };
         let tenant = fill.tenant.and_then(tenant_name);
         TableUsage { table, used: fill.used as u64, capacity: fill.capacity as u64, tenant, history_s }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_number_of_equal_tenants_reaches_the_warning_well_before_the_first_rejection() {
+        for tenant_count in [1, 2, 10, 100, 250] {
+            let mut shares = TenantShares::default();
+            let mut warned_entries = 0;
+            for tenant in (0..tenant_count).cycle().map(|number| KeyedId([number; 16])) {
+                if !shares.admits(tenant, 10_000) {
+                    break;
+                }
+                shares.add(tenant);
+                let fill = Fill::of_largest_tenant(&shares, 10_000);
+                warned_entries += usize::from(fill.used * 100 >= fill.capacity * 80);
+            }
+            let fill = Fill::of_largest_tenant(&shares, 10_000);
+            assert_eq!(fill.used, fill.capacity, "{tenant_count} tenants");
+            assert!(warned_entries > shares.total() / 10, "{tenant_count} tenants: {warned_entries}");
+        }
     }
 }

@@ -20,9 +20,15 @@ impl Config {
             ControlTable::Credentials => self.credentials().largest_tenant(now_ns),
             ControlTable::Holds => {
                 let (tenant, used) = largest(self.active_holds(now_ns).map(|(_, hold)| hold.spec.scope.tenant()));
-                let used_by_others = self.active_holds(now_ns).count() - used;
-                capacity = capacity.saturating_sub(used_by_others).div_ceil(2);
-                (tenant, used)
+                let total = self.active_holds(now_ns).count();
+                let share = capacity.saturating_sub(total - used).div_ceil(2);
+                // The share of many similar tenants fills only at the end.
+                if total * share > used * capacity {
+                    (None, total)
+                } else {
+                    capacity = share;
+                    (tenant, used)
+                }
             }
         };
         ControlTableUsage { table, used: used as u64, capacity: capacity as u64, tenant: tenant.map(str::to_owned) }
