@@ -300,13 +300,21 @@ tables! {
         effect: "the tenant cannot add a limit",
         remedy: "replace the limits of individual agents or users with one that has `--key`",
     }
-    /// The credentials of one tenant. Expired ones make room for new ones.
+    /// The credentials of one tenant, or as many as fit in 12 MiB. Expired ones make room for new ones.
     Credentials = "credentials" {
         capacity: CREDENTIALS_PER_TENANT_MAX,
         unit: "credentials",
         when_full: WhenFull::Refuse,
         effect: "the tenant cannot create an API key",
         remedy: "revoke keys that are no longer used",
+    }
+    /// The notification channels of all tenants. Every partition stores a delivery position for each.
+    Channels = "channels" {
+        capacity: 4_096,
+        unit: "channels",
+        when_full: WhenFull::Refuse,
+        effect: "no notification channel can be added",
+        remedy: "replace the channels of several tenants with one channel of the cluster",
     }
     /// The holds on cohorts, tenants and other scopes. A tenant may use at most as much capacity as remains free.
     Holds = "holds" {

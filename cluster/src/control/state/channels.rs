@@ -5,6 +5,7 @@ use std::sync::Arc;
 use nethical_protocol::api::{ChannelSpec, EventType};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
+use nethical_protocol::tables::ControlTable;
 
 use super::credentials::check_groups;
 use super::table::Table;
@@ -12,9 +13,6 @@ use super::{ControlState, EventV1, check_name, check_tenant, invalid, tenant_or_
 
 /// Maximum number of channels per tenant. The same maximum applies to cluster-wide channels.
 const PER_TENANT_MAX: usize = 16;
-/// Maximum total number of channels. The number is limited because every partition stores a
-/// delivery position for each channel.
-const CHANNELS_MAX: usize = 4_096;
 
 /// A notification channel, as stored in the control state.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -122,10 +120,11 @@ pub(super) fn put(state: &ControlState, requested: &ChannelV1) -> Result<Option<
         // Every request encrypts the secrets anew, so equal ciphertexts indicate a retried command.
         Ok(old) if old.encrypted_secrets == requested.encrypted_secrets => return Ok(None),
         Ok(old) => old.id,
-        Err(_) if channels.of_tenant(tenant).count() >= PER_TENANT_MAX || channels.0.len() >= CHANNELS_MAX => {
-            return Err(invalid(format!(
-                "too many channels: the maximum is {PER_TENANT_MAX} per tenant and {CHANNELS_MAX} per cluster"
-            )));
+        Err(_) if channels.of_tenant(tenant).count() >= PER_TENANT_MAX => {
+            return Err(invalid(format!("a tenant can have at most {PER_TENANT_MAX} channels; remove one first")));
+        }
+        Err(_) if channels.0.len() >= ControlTable::Channels.capacity() => {
+            return Err(invalid(ControlTable::Channels.full_message()));
         }
         Err(_) => version,
     };

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use nethical_protocol::sha256::Sha256;
-use nethical_protocol::tables::ControlTable;
+use nethical_protocol::tables::{ControlTable, ControlTableUsage};
 
 use nethical_protocol::control::caller::{Caller, Permission, Role, forbidden};
 use nethical_protocol::control::{
@@ -256,19 +256,26 @@ impl Credentials {
         self.tenant_bytes.get(tenant).copied().unwrap_or(0)
     }
 
-    /// Returns the tenant that has the most unexpired credentials, and their number.
-    pub(super) fn largest_tenant(&self, now_ns: u64) -> (Option<&str>, usize) {
-        let mut largest = (None, 0);
-        for tenant in self.tenant_bytes.keys() {
-            if self.by_tenant.len_nested(tenant) <= largest.1 {
+    /// Returns the unexpired credentials of the tenant that is closest to its capacity. A tenant with large
+    /// credentials has a lower capacity, because their total size is bounded too.
+    pub(super) fn usage_of_fullest_tenant(&self, now_ns: u64) -> ControlTableUsage {
+        let table = ControlTable::Credentials;
+        let count_max = table.capacity() as u64;
+        let mut fullest = ControlTableUsage { table, used: 0, capacity: count_max, tenant: None };
+        for (tenant, bytes) in &self.tenant_bytes {
+            let stored = self.by_tenant.len_nested(tenant) as u64;
+            let capacity = count_max.min(TENANT_BYTES_MAX * stored / (*bytes).max(1));
+            let is_fuller = |used: u64| used * fullest.capacity > fullest.used * capacity;
+            if !is_fuller(stored) {
                 continue;
             }
-            let count = self.of_tenant(tenant).filter(|credential| credential.is_valid(now_ns)).count();
-            if count > largest.1 {
-                largest = ((!tenant.is_empty()).then_some(tenant.as_str()), count);
+            let used = self.of_tenant(tenant).filter(|credential| credential.is_valid(now_ns)).count() as u64;
+            if is_fuller(used) {
+                let tenant = if tenant.is_empty() { None } else { Some(tenant.clone()) };
+                fullest = ControlTableUsage { table, used, capacity, tenant };
             }
         }
-        largest
+        fullest
     }
 
     /// Returns `true` if `credential` has not expired. Times are nanoseconds since the Unix epoch.

@@ -17,7 +17,8 @@ impl Config {
             ControlTable::OpenErasures => (None, self.open_erasures().len()),
             ControlTable::LegalHolds => (None, self.legal_holds().values().filter(|(_, lift)| lift.is_none()).count()),
             ControlTable::Limits => largest(self.limits().map(|(_, limit)| Some(limit.tenant.as_str()))),
-            ControlTable::Credentials => self.credentials().largest_tenant(now_ns),
+            ControlTable::Credentials => return self.credentials().usage_of_fullest_tenant(now_ns),
+            ControlTable::Channels => (None, self.channels().all().count()),
             ControlTable::Holds => {
                 let (tenant, used) = largest(self.active_holds(now_ns).map(|(_, hold)| hold.spec.scope.tenant()));
                 let total = self.active_holds(now_ns).count();
