@@ -208,6 +208,14 @@ tables! {
         effect: "the first violation of a user or session is blocked with `offenders-full`, but is not remembered",
         remedy: "lift old automatic holds, and name the user instead of only a session",
     }
+    /// The notices that must not be repeated yet, such as that a user's budget is 80 % spent. Each takes about 70 B.
+    Notices = "notices" {
+        capacity: 262_144,
+        unit: "notices",
+        when_full: WhenFull::Evict,
+        effect: "some notifications about budgets, approvals and alarms are sent again",
+        remedy: "raise the budgets that many users exhaust",
+    }
     /// The state that erasures leave behind: 48 B for each erased person or agent, and 120 B for each key
     /// that had to be stored because of them, which is at most one for each remaining person or agent.
     SubjectKeys = "subject_keys" {

@@ -12,14 +12,13 @@
 use std::collections::BTreeMap;
 
 use nethical_protocol::ids::{ControlRevision, KeyedId, Slot};
+use nethical_protocol::tables::Table;
 
-use crate::share::{FairMap, TenantOwned};
+use crate::share::{FairMap, TenantOwned, TenantShares};
 
 /// Id of a special cursor with which the leader follows the audit log to monitor the usage of
 /// limits. No notification channel has this id.
 pub const LIMIT_MONITOR: ControlRevision = ControlRevision(0);
-/// Maximum number of deduplication markers in a partition. Tenants share this capacity.
-const MARKERS_MAX: usize = 65_536;
 /// Number of markers that are checked for expiry each time a notice is proposed.
 const SWEPT_PER_NOTICE: usize = 4;
 
@@ -187,16 +186,29 @@ impl Deliveries {
     }
 
     /// Stores the deduplication marker of a notice. Returns `false` if the notice must not be
-    /// recorded, because it is a duplicate, it has expired, or its tenant has too many markers.
+    /// recorded, because it is a duplicate or has expired.
+    ///
+    /// A full table evicts a marker, so a notice may be repeated but is never dropped. Markers are hashes,
+    /// so evicting the next one in their order takes from each tenant in proportion to its share.
     pub(crate) fn admit_notice(&mut self, notice: &NoticeV1, now_ns: u64) -> bool {
         self.swept_to = self.markers.sweep(self.swept_to, SWEPT_PER_NOTICE, |_, marker, _| marker.until_ns <= now_ns);
-        let is_new = notice.until_ns > now_ns
-            && !self.has_marker(notice.marker, now_ns)
-            && self.markers.tenants().admits(notice.tenant, MARKERS_MAX);
-        if is_new {
-            self.markers.insert((notice.marker,), NoticeMarker { tenant: notice.tenant, until_ns: notice.until_ns });
+        if notice.until_ns <= now_ns || self.has_marker(notice.marker, now_ns) {
+            return false;
         }
-        is_new
+
+        let key = (notice.marker,);
+        if self.markers.len() >= Table::Notices.capacity()
+            && let Some((&evicted, _)) = self.markers.get_next(&key).or(self.markers.iter().next())
+        {
+            self.markers.remove(&evicted);
+        }
+        self.markers.insert(key, NoticeMarker { tenant: notice.tenant, until_ns: notice.until_ns });
+        true
+    }
+
+    /// Returns the number of deduplication markers that each tenant has.
+    pub(crate) fn marker_shares(&self) -> &TenantShares {
+        self.markers.tenants()
     }
 
     pub(crate) fn to_record(&self) -> DeliveriesV1 {

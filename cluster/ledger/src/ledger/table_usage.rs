@@ -76,6 +76,7 @@ impl Ledger {
             Table::AgentApprovals => Fill::of_largest_agent(self.approvals.by_agent(), capacity),
             Table::ApprovedTargets => Fill::of_all_tenants(self.targets.approved.entries.tenants(), capacity),
             Table::ProposedTargets => Fill::of_all_tenants(self.targets.proposed.entries.tenants(), capacity),
+            Table::Notices => Fill::of_all_tenants(self.deliveries.marker_shares(), capacity),
             Table::SubjectKeys => Fill { used: self.subjects.bytes(), capacity, tenant: None },
             Table::RiskProfiles => Fill::of_largest_tenant(self.offenders.entries.tenants(), capacity),
         };

@@ -4,6 +4,7 @@ use std::fmt;
 use std::rc::Rc;
 
 use nethical_ledger::command::{DecideV1, HeaderV1, HoldCommandV1, LeaseGrantV1, TaintUpdateV1, VerdictOrAllow};
+use nethical_ledger::delivery::{NoticeKind, NoticeV1};
 use nethical_ledger::ledger::Ledger;
 use nethical_ledger::outcome::{OutcomeV1, ReasonV1};
 use nethical_protocol::control::{ControlUpdate, KeyPart, LimitKind, LimitUpdate, Placement, TenantUpdate};
@@ -90,6 +91,21 @@ fn growth(bench: &Bench, table: Table, number: usize) -> HeaderV1 {
             decide.is_observed = table == Table::ProposedTargets;
         }
         Table::ApprovedTargets => return change_targets(&name, 3_600),
+        Table::Notices => {
+            let (agent, decision, number, amounts) = Default::default();
+            let kind = NoticeKind::Limit80;
+            let notice = NoticeV1 {
+                marker: id(&name),
+                until_ns: u64::MAX,
+                kind,
+                tenant: id("t"),
+                agent,
+                decision,
+                number,
+                amounts,
+            };
+            return HeaderV1::RecordNotice(Box::new(notice));
+        }
         Table::SubjectKeys => unreachable!("only erasures fill this table"),
         Table::RiskProfiles => {
             decide.is_self_reported = false;

@@ -85,8 +85,8 @@ impl RevealRequestV1 {
             _ if is_recorded() => Ok(()),
             _ => Err(Problem::new(
                 Code::Overloaded,
-                "the personal data was not revealed: each access must be recorded as a notice in the audit trail, and \
-                 the tenant has too many recent notices; try again later",
+                "the personal data was not revealed, because the access was not recorded in the audit trail in time; \
+                 try again",
             )
             .into()),
         }
