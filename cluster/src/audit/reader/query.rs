@@ -98,6 +98,9 @@ pub async fn list_entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result
             visible = visible_partitions(&reader, &query)?;
             barrier.extend(&reader, &visible.partitions).await;
 
+            if !is_streaming && page_request.cursor.ascending {
+                page_request.cursor.check_within(|group| barrier.size(group))?;
+            }
             if query.from_end && page_request.is_first_page {
                 let ends = visible.partitions.iter().filter_map(|group| Some((group.0, barrier.size(*group)?)));
                 page_request.cursor.positions = ends.collect();

@@ -117,7 +117,8 @@ impl Cursor {
     /// Returns the records that an oldest-first query had passed and that the restores discarded.
     ///
     /// # Errors
-    /// Returns `malformed-request` if the cursor's history is not an ancestor of the current one.
+    /// Returns `malformed-request` if the cursor's history is not an ancestor of the current one. A newest-first
+    /// cursor cannot pass a restore either, because it does not record where its query began.
     pub(super) fn move_to(&mut self, current: History, topology: &Topology) -> Result<Vec<LostRecords>, Problem> {
         let refusal = |cause: &str| {
             let detail = format!("the cursor {cause}, so it would skip records here; start again without a cursor");
@@ -130,6 +131,12 @@ impl Cursor {
         let Some(era_index) = topology.eras().position(|era| era == self.history.era) else {
             return Err(refusal("belongs to another restore of this cluster's backup"));
         };
+
+        if !self.ascending && self.history != current {
+            let detail = "the cluster was restored after the previous page, so earlier pages may contain discarded \
+                records; start again without a cursor";
+            return Err(Problem::new(Code::MalformedRequest, detail));
+        }
 
         let passed = self.positions.clone();
         for restore in &topology.restores[era_index..] {
@@ -145,11 +152,31 @@ impl Cursor {
         let mut discarded = Vec::new();
         for (partition, end) in passed {
             let first = self.positions[&partition];
-            if self.ascending && first < end {
+            if first < end {
                 discarded.push(LostRecords { partition, first, last: end - 1 });
             }
         }
         Ok(discarded)
+    }
+
+    /// Checks that the cursor has passed only records that exist. `size_of` returns the number of records
+    /// that a group had committed after the cursor was received, if that is known.
+    ///
+    /// # Errors
+    /// Returns `malformed-request` if a log has become shorter, as it does if its nodes start from old disks.
+    pub(super) fn check_within(&self, size_of: impl Fn(GroupId) -> Option<u64>) -> Result<(), Problem> {
+        for (group, position) in &self.positions {
+            if let Some(size) = size_of(GroupId(*group))
+                && *position > size
+            {
+                let detail = format!(
+                    "the cursor has passed {position} records of partition {group}, which now has only {size}. Its \
+                     nodes may have been started from old copies of their disks; start again without a cursor"
+                );
+                return Err(Problem::new(Code::MalformedRequest, detail));
+            }
+        }
+        Ok(())
     }
 
     /// Returns one cursor per entry, each pointing just past that entry. `entries` yields pairs of
@@ -243,6 +270,21 @@ mod tests {
                 cursor_at(&drill, 5).move_to(History::of(&topology, &FIRST_ID), &topology).expect_err("refused");
             assert!(error.detail.contains("another restore"), "{error:?}");
         }
+    }
+
+    #[test]
+    fn a_newest_first_cursor_does_not_pass_a_restore() {
+        let mut cursor = Cursor { ascending: false, ..cursor_at(&Topology::default(), 2) };
+        let after = restored(&[3], 1);
+        let error = cursor.move_to(History::of(&after, &FIRST_ID), &after).expect_err("refused");
+        assert!(error.detail.contains("discarded"), "{error:?}");
+    }
+
+    #[test]
+    fn a_cursor_beyond_the_end_of_a_log_is_refused() {
+        let cursor = cursor_at(&Topology::default(), 5);
+        let results = [None, Some(4), Some(5)].map(|size| cursor.check_within(|_| size).is_ok());
+        assert_eq!(results, [true, false, true]);
     }
 
     proptest! {
