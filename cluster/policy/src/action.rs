@@ -139,7 +139,15 @@ pub fn evaluate_in_session<'a>(
     mark_written_files_secret(&findings, &mut analysis.footprint);
     literals::check_secrets(&secret_literals(action, &findings), action, &mut analysis);
     let has_content = matches!(action.kind, ActionKind::Observation | ActionKind::ModelCall);
-    let source = has_content.then(|| Source::of(action, &environment));
+    let lost = session.as_ref().map_or(LostHistory::NONE, |view| view.session.lost());
+    let mut source = has_content.then(|| Source::of(action, &environment));
+    // Any file in the workspace may have been downloaded.
+    if lost.contains(LostHistory::FILES)
+        && let Some(source) = &mut source
+        && source.trust == Trust::Workspace
+    {
+        source.trust = Trust::Untrusted;
+    }
     if let Some(source) = &source {
         findings.add_classified(source.score);
         if action.kind == ActionKind::Observation && source.trust == Trust::Untrusted {
@@ -185,7 +193,7 @@ pub fn evaluate_in_session<'a>(
     let effects = analysis.footprint.effects.bits();
     let mut detected = EvaluationV1 { detections, privileged, automated, features, effects, ..EvaluationV1::default() };
     if let Some(session) = &session
-        && session.session.lost() != LostHistory::NONE
+        && lost != LostHistory::NONE
     {
         let input = policy_input(action, &analysis, &detected, agent, quota_levels);
         if let Some(reason) = session.lost_dependency(bundle, action, &input, &environment, features.sends_outside) {
