@@ -197,6 +197,9 @@ pub fn evaluate_in_session<'a>(
     {
         let input = policy_input(action, &analysis, &detected, agent, quota_levels);
         if let Some(reason) = session.lost_dependency(bundle, action, &input, &environment, features.sends_outside) {
+            if lost.contains(LostHistory::CALLS) {
+                analysis.history_matches = session.calls_for_approvers(bundle, &input);
+            }
             analysis.footprint.add_danger_for(Danger::EvictedHistory, &action.name, reason);
         }
     }

@@ -14,7 +14,7 @@ use nethical_protocol::decision::{EnforcementMode, Verdict};
 
 use super::SessionView;
 use crate::task::{is_reply, may_change};
-use crate::{Bundle, PolicyInput};
+use crate::{Bundle, PolicyInput, PolicyResult, RuleAnnotations};
 
 /// Maximum number of unknown entries of `context.called` and `context.recipients_from` for which the
 /// policy is evaluated with every combination of values.
@@ -38,13 +38,10 @@ impl SessionView<'_> {
         let is_change = may_change(action, analysis);
 
         if lost.contains(LostHistory::CALLS) {
-            let depends_on_calls = |bundle, input: &PolicyInput<'_>| depends_on_calls(bundle, input, is_change);
-            // The quota levels in `input` are for the limits of the cluster's bundle.
-            let tenant_input = PolicyInput { quota_levels: &[], ..*input };
-            if depends_on_calls(bundle, input)
-                || self.tenant_bundle.is_some_and(|bundle| depends_on_calls(bundle, &tenant_input))
-            {
-                return Some("the verdict depends on the calls that this session made earlier");
+            for (bundle, input) in self.inputs(bundle, input) {
+                if depends_on_calls(bundle, &input, is_change) {
+                    return Some("the verdict depends on the calls that this session made earlier");
+                }
             }
         }
         if matches!(action.kind, ActionKind::ModelCall | ActionKind::Observation) || is_reply(action, analysis) {
@@ -58,6 +55,41 @@ impl SessionView<'_> {
             return Some("sends data outside, and this session had read sensitive data");
         }
         None
+    }
+
+    /// Returns the entries of `context.called` and `context.recipients_from` that are true, and those that
+    /// must be assumed so that the right people are asked. An entry is assumed if it makes a rule with
+    /// `@approvers` match, unless it also makes a rule stop matching or block the action.
+    pub(crate) fn calls_for_approvers(&self, bundle: &Bundle, input: &PolicyInput<'_>) -> QueriedTools {
+        let unknown = unknown_entries(self.queried_tools.clone(), input.analysis);
+        let mut current = input.analysis.clone();
+        for combination in combinations(&unknown) {
+            let candidate = with_entries(&current, &combination);
+            let mut adds_approvers = false;
+            let mut is_safe = true;
+            for (bundle, input) in self.inputs(bundle, input) {
+                let before = bundle.evaluate(&PolicyInput { analysis: &current, ..input });
+                let after = bundle.evaluate(&PolicyInput { analysis: &candidate, ..input });
+                let further = further_rules(bundle, &before, &after);
+                adds_approvers |= further.iter().any(|rule| !rule.approvers.is_empty());
+                is_safe &= further.iter().all(|rule| rule.verdict < Verdict::Block);
+                is_safe &= before.matches.iter().all(|rule| after.matches.contains(rule));
+            }
+            if adds_approvers && is_safe {
+                current = candidate;
+            }
+        }
+        current.history_matches
+    }
+
+    /// Returns the cluster's bundle and the tenant's, each with the action's input for it.
+    fn inputs<'b, 'i>(&'b self, bundle: &'b Bundle, input: &PolicyInput<'i>) -> Vec<(&'b Bundle, PolicyInput<'i>)> {
+        let mut inputs = vec![(bundle, *input)];
+        if let Some(tenant_bundle) = self.tenant_bundle {
+            // The quota levels in `input` are for the limits of the cluster's bundle.
+            inputs.push((tenant_bundle, PolicyInput { quota_levels: &[], ..*input }));
+        }
+        inputs
     }
 }
 
@@ -95,53 +127,69 @@ fn depends_on_files(action: &Action, analysis: &Analysis<'_>, lost: LostHistory,
 /// Returns `true` if a further restricting rule would match with some of the entries of `context.called` and
 /// `context.recipients_from` that are now false.
 ///
-/// If there are too many combinations, every change counts as dependent. A read is then evaluated only
-/// with each entry alone and with all of them.
+/// If there are too many combinations to try, every change counts as dependent.
 fn depends_on_calls(bundle: &Bundle, input: &PolicyInput<'_>, is_change: bool) -> bool {
-    let queried = Bundle::queried_tools([bundle]);
-    let known = &input.analysis.history_matches;
-    let mut unknown = Vec::new();
-    for tool in queried.called.into_iter().filter(|tool| !known.called.contains(tool)) {
-        unknown.push(QueriedTools { called: vec![tool], recipients_from: Vec::new() });
-    }
-    if !input.analysis.recipients.is_empty() {
-        for tool in queried.recipients_from.into_iter().filter(|tool| !known.recipients_from.contains(tool)) {
-            unknown.push(QueriedTools { called: Vec::new(), recipients_from: vec![tool] });
-        }
-    }
-
-    // Each bit of a combination selects one unknown entry. A bundle has at most 32 entries.
-    let all: u64 = (1 << unknown.len()) - 1;
-    let combinations: Vec<u64> = if unknown.len() <= UNKNOWN_ENTRIES_MAX {
-        (1..=all).collect()
-    } else if is_change {
+    let unknown = unknown_entries(Bundle::queried_tools([bundle]), input.analysis);
+    if unknown.len() > UNKNOWN_ENTRIES_MAX && is_change {
         return true;
-    } else {
-        (0..unknown.len()).map(|index| 1 << index).chain([all]).collect()
-    };
+    }
 
     let actual = bundle.evaluate(input);
-    let mut analysis = input.analysis.clone();
-    for combination in combinations {
-        analysis.history_matches = known.clone();
-        for (index, entry) in unknown.iter().enumerate() {
-            if combination & (1 << index) != 0 {
-                analysis.history_matches.called.extend_from_slice(&entry.called);
-                analysis.history_matches.recipients_from.extend_from_slice(&entry.recipients_from);
-            }
-        }
-
+    for combination in combinations(&unknown) {
+        let analysis = with_entries(input.analysis, &combination);
         // A further rule matters even if the verdict is the same, because an approved target or an approver
         // of the other rules would not satisfy it.
         let assumed = bundle.evaluate(&PolicyInput { analysis: &analysis, ..*input });
-        let further: Vec<u16> = assumed.matches.iter().copied().filter(|rule| !actual.matches.contains(rule)).collect();
-        if bundle
-            .rules_at(&further)
-            .iter()
-            .any(|rule| rule.verdict != Verdict::Allow && rule.mode == EnforcementMode::Enforce)
-        {
+        if further_rules(bundle, &actual, &assumed).iter().any(|rule| rule.verdict != Verdict::Allow) {
             return true;
         }
     }
     false
+}
+
+/// Returns the enforced rules that match in `assumed` but not in `actual`.
+fn further_rules<'b>(bundle: &'b Bundle, actual: &PolicyResult, assumed: &PolicyResult) -> Vec<&'b RuleAnnotations> {
+    let further: Vec<u16> = assumed.matches.iter().copied().filter(|rule| !actual.matches.contains(rule)).collect();
+    let mut rules = bundle.rules_at(&further);
+    rules.retain(|rule| rule.mode == EnforcementMode::Enforce);
+    rules
+}
+
+/// Returns each of the `queried` entries that is false for an action, but might have been true.
+fn unknown_entries(queried: QueriedTools, analysis: &Analysis<'_>) -> Vec<QueriedTools> {
+    let known = &analysis.history_matches;
+    let mut unknown = Vec::new();
+    for tool in queried.called.into_iter().filter(|tool| !known.called.contains(tool)) {
+        unknown.push(QueriedTools { called: vec![tool], recipients_from: Vec::new() });
+    }
+    if !analysis.recipients.is_empty() {
+        for tool in queried.recipients_from.into_iter().filter(|tool| !known.recipients_from.contains(tool)) {
+            unknown.push(QueriedTools { called: Vec::new(), recipients_from: vec![tool] });
+        }
+    }
+    unknown
+}
+
+/// Returns every non-empty subset of `entries`. If there are too many, this returns only each entry alone
+/// and all of them together.
+fn combinations(entries: &[QueriedTools]) -> Vec<Vec<&QueriedTools>> {
+    if entries.len() > UNKNOWN_ENTRIES_MAX {
+        return entries.iter().map(|entry| vec![entry]).chain([entries.iter().collect()]).collect();
+    }
+    let mut subsets = Vec::new();
+    for bits in 1..1 << entries.len() {
+        let selected = (0..entries.len()).filter(|index| bits & (1 << index) != 0);
+        subsets.push(selected.map(|index| &entries[index]).collect());
+    }
+    subsets
+}
+
+/// Returns an analysis in which these entries are true too.
+fn with_entries<'a>(analysis: &Analysis<'a>, entries: &[&QueriedTools]) -> Analysis<'a> {
+    let mut analysis = analysis.clone();
+    for entry in entries {
+        analysis.history_matches.called.extend_from_slice(&entry.called);
+        analysis.history_matches.recipients_from.extend_from_slice(&entry.recipients_from);
+    }
+    analysis
 }

@@ -137,3 +137,23 @@ fn a_file_that_was_downloaded_before_an_eviction_is_still_untrusted() {
         assert!(dangers.contains(&Danger::TaintedTarget), "{is_evicted}: {dangers:?}");
     }
 }
+
+#[test]
+fn lost_calls_keep_a_rules_approvers_but_never_satisfy_another_rule() {
+    let text = format!(
+        r#"{ALLOW_ALL}
+        @id("a") @verdict("escalate") @approvers("finance") forbid(principal, action, resource)
+        when {{ context.called.change_iban }};
+        @id("b") forbid(principal, action, resource == Tool::"refund") unless {{ context.called.change_iban }};"#
+    );
+    let mut fixture = SessionFixture::new(&text);
+    fixture.calls("change_iban", &json!({}));
+    fixture.evict();
+
+    let pay = action(ActionKind::ToolCall, "pay", "{}");
+    let evaluation = fixture.session.evaluate_with_scan(&DETECTORS, &fixture.bundle, &pay, None).evaluation;
+    let mut rules = evaluation.rules.iter().filter_map(|rule| fixture.bundle.describe(*rule));
+    assert_eq!(evaluation.verdict.0, Verdict::Escalate);
+    assert!(rules.any(|rule| !rule.approvers.is_empty()));
+    assert_eq!(fixture.verdict("refund", json!({})), Verdict::Block);
+}
