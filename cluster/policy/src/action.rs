@@ -104,9 +104,58 @@ pub fn evaluate_in_session<'a>(
     action: &'a Action,
     agent: AgentAttributes,
     quota_levels: &[QuotaLevel],
-    mut session: Option<SessionView<'_>>,
+    session: Option<SessionView<'_>>,
     external: Option<&ExternalScan>,
 ) -> Evaluated<'a> {
+    let evaluator = Evaluator { detectors, bundle, agent, quota_levels, external };
+    let mut view = match session {
+        Some(view) if view.session.lost() != LostHistory::NONE => view,
+        _ => return evaluate_once(evaluator, action, session, None),
+    };
+
+    // An evicted session is evaluated with the worst case of what it has lost. If only that assumption
+    // blocks the action, a person decides instead.
+    let session = view.session.clone();
+    let assumed = evaluate_once(evaluator, action, Some(view.with_session(session.clone())), None);
+    if !is_blocked(action, &assumed, view.tenant_bundle, agent) {
+        return assumed;
+    }
+    let known = view.with_session(Arc::new(session.without_assumptions()));
+    let reason = "might have been blocked because of this session's evicted history";
+    let escalated = evaluate_once(evaluator, action, Some(known), Some(reason));
+    if is_blocked(action, &escalated, view.tenant_bundle, agent) {
+        return assumed;
+    }
+    Evaluated { taint_update: assumed.taint_update, ..escalated }
+}
+
+/// Returns `true` if the tenant's bundle blocks an action, or the cluster's, which produced `evaluated`.
+fn is_blocked(action: &Action, evaluated: &Evaluated<'_>, tenant: Option<&Bundle>, agent: AgentAttributes) -> bool {
+    let input = policy_input(action, &evaluated.analysis, &evaluated.evaluation, agent, &[]);
+    evaluated.evaluation.verdict.0 >= Verdict::Block
+        || tenant.is_some_and(|bundle| bundle.evaluate(&input).verdict >= Verdict::Block)
+}
+
+/// The inputs of an evaluation, other than the action and its session.
+#[derive(Clone, Copy)]
+struct Evaluator<'e> {
+    detectors: &'e Detectors,
+    bundle: &'e Bundle,
+    agent: AgentAttributes,
+    quota_levels: &'e [QuotaLevel],
+    external: Option<&'e ExternalScan>,
+}
+
+/// Evaluates an action with one state of its session. `lost_dependency` is a reason for the danger
+/// `evicted_history`, if the caller has already found one.
+fn evaluate_once<'a>(
+    evaluator: Evaluator<'_>,
+    action: &'a Action,
+    mut session: Option<SessionView<'_>>,
+    mut lost_dependency: Option<&str>,
+) -> Evaluated<'a> {
+    let Evaluator { detectors, bundle, agent, quota_levels, external } = evaluator;
+
     // Analyse the action, using what is known about the files that the session has written.
     let files = session.as_ref().and_then(SessionView::files);
     let declared_effects = bundle.names.tools.effects(&action.tenant, &action.name);
@@ -200,8 +249,11 @@ pub fn evaluate_in_session<'a>(
             if lost.contains(LostHistory::CALLS) {
                 analysis.history_matches = session.calls_for_approvers(bundle, &input);
             }
-            analysis.footprint.add_danger_for(Danger::EvictedHistory, &action.name, reason);
+            lost_dependency = Some(reason);
         }
+    }
+    if let Some(reason) = lost_dependency {
+        analysis.footprint.add_danger_for(Danger::EvictedHistory, &action.name, reason);
     }
     detected.detections.extend(taxonomy::danger_detections(&analysis.footprint));
     let (result, is_cached) = bundle.evaluate_cached(&policy_input(action, &analysis, &detected, agent, quota_levels));

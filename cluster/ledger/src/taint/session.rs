@@ -104,6 +104,13 @@ impl SessionTaint {
         self.lost
     }
 
+    /// Returns the session without the worst case of what it has lost, except for its calls.
+    pub fn without_assumptions(&self) -> Self {
+        let task = if self.lost.contains(LostHistory::TASK) { None } else { self.task.clone() };
+        let lost = if self.lost.contains(LostHistory::CALLS) { LostHistory::CALLS } else { LostHistory::NONE };
+        Self { task, lost, ..self.clone() }
+    }
+
     /// Returns the kinds of history that the session has or had, whose loss could let an action through.
     /// Trusted words and listed values are omitted, because they mostly permit actions.
     pub fn history(&self) -> LostHistory {

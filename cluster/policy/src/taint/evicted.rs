@@ -1,14 +1,14 @@
 //! Finds the actions that a session's evicted history might have stopped.
 //!
-//! For lost addresses and a lost task scope, the usual checks run with the worst case, and ask for approval.
-//! The worst case of files, calls and data labels could block an action or raise the risk score. An action
-//! that depends on them gets the danger `evicted_history` instead.
+//! For lost addresses and a lost task scope, the usual checks run with the worst case. An action that
+//! only this assumption would block gets the danger `evicted_history` instead, which asks for approval. So
+//! does an action that depends on lost files, calls or data labels.
 
 use std::sync::Arc;
 
 use nethical_analysis::environment::{Environment, FileMemory, FileState};
 use nethical_analysis::{Analysis, Danger, QueriedTools};
-use nethical_ledger::taint::LostHistory;
+use nethical_ledger::taint::{LostHistory, SessionTaint};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::decision::{EnforcementMode, Verdict};
 
@@ -80,6 +80,12 @@ impl SessionView<'_> {
             }
         }
         current.history_matches
+    }
+
+    /// Returns this view with another state of the session.
+    pub(crate) fn with_session(&mut self, session: Arc<SessionTaint>) -> SessionView<'_> {
+        let Self { marker, tenant_bundle, .. } = *self;
+        SessionView { session, marker, queried_tools: self.queried_tools.clone(), tenant_bundle, sources: self.sources }
     }
 
     /// Returns the cluster's bundle and the tenant's, each with the action's input for it.
