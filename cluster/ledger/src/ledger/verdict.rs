@@ -140,8 +140,8 @@ impl Ledger {
     /// the tenant has a very large number of agents that cannot be evicted.
     fn admits_agent(&self, tenant: KeyedId) -> bool {
         let capacity = Table::Agents.capacity();
-        // Eviction starts only once the table exceeds its capacity.
-        self.agents.len() <= capacity || self.agents.tenants().admits(tenant, 2 * capacity)
+        // Eviction starts only once the table exceeds its capacity, and may first visit agents that must stay.
+        self.agents.len() <= capacity + capacity / 8 || self.agents.tenants().admits(tenant, 2 * capacity)
     }
 
     /// Computes the decision for an action whose evaluation is still valid. `quota_check` is the
