@@ -31,13 +31,12 @@ use nethical_protocol::limits::STALE_RETRIES_MAX;
 use nethical_protocol::sometimes;
 use nethical_raft::group::ProposeError;
 
-use crate::decide::actor::command::BuiltCommand;
-use crate::decide::actor::evaluate::{Evaluation, EvaluationJob};
+use crate::decide::actor::evaluate::EvaluationJob;
 use crate::decide::actor::leader_state::LeaderState;
 use crate::decide::actor::lease_requests::LeaseAttempt;
 use crate::decide::actor::permits::session_name;
 use crate::decide::actor::repeated_denials::DenialCache;
-use crate::decide::actor::request::{ActionRequest, ActorReply, Envelope};
+use crate::decide::actor::request::{ActionRequest, ActorReply, BuiltCommand, Envelope, Evaluation};
 use crate::decide::agent_names::NameSighting;
 use crate::decide::apply::AppliedCommand;
 use crate::decide::match_details::MatchDetails;
@@ -309,6 +308,7 @@ impl AgentState {
             let demands = self.leader_state.machine().lock().ledger.first_lease_requests(decide, now_ns);
             if !demands.is_empty() {
                 sometimes!(true, "a first lease was requested before its action was proposed");
+                request.evaluation = Some(Box::new(evaluation));
                 return request.return_to_caller(demands, LeaseAttempt::BeforeProposal);
             }
         }

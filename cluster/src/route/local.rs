@@ -29,7 +29,7 @@ use crate::control::state::view::Tenant;
 use crate::decide::actor::leader_state::LeaderState;
 use crate::decide::actor::lease_requests::{LeaseAttempt, LeaseStage};
 use crate::decide::actor::redact;
-use crate::decide::actor::request::{ActorReply, ReturnedAction};
+use crate::decide::actor::request::{ActorReply, EarlierAttempts, ReturnedAction};
 use crate::decide::apply::AppliedEntry;
 use crate::decide::reply::{
     NameSources, ReplyOptions, check_obligations_known, decision_of, explain_unpriced, missing_user_reason,
@@ -97,7 +97,7 @@ pub fn decide_as_leader(
                     PendingReply::Refused(Problem::new(Code::NotReady, detail).retry_after_ms(200))
                 }
                 Some(tenant) => leader_state
-                    .submit(tenant.clone(), action, until, LeaseAttempt::None, None)
+                    .submit(tenant.clone(), action, until, EarlierAttempts::default())
                     .map_or_else(PendingReply::Refused, PendingReply::Waiting),
                 None => {
                     let detail = "the partition's leader has not received the tenant's settings yet; try again";
@@ -243,13 +243,13 @@ async fn await_final_reply(
         let demands = std::mem::take(&mut returned.demands);
         let remaining = until.saturating_sub(leader_state.now());
         // A first lease need not be committed before its action is proposed, so both can share one round trip.
-        let is_first_lease = returned.attempt == LeaseAttempt::BeforeProposal;
+        let is_first_lease = returned.earlier.lease_attempt == LeaseAttempt::BeforeProposal;
         let stage = if is_first_lease { LeaseStage::Proposed } else { LeaseStage::Committed };
         let fetch = lease::fetch_all(&router.quota, leader_state, demands, stage).boxed();
         let fetched = timeout(&*router.env.clock, remaining, fetch).await;
         fetched.unwrap_or_else(|| Err(lease::unavailable_error("the request's deadline expired")))?;
-        let ReturnedAction { tenant, action, scan, attempt, .. } = *returned;
-        pending = PendingReply::Waiting(leader_state.submit(tenant, action, until, attempt, scan)?);
+        let ReturnedAction { tenant, action, earlier, .. } = *returned;
+        pending = PendingReply::Waiting(leader_state.submit(tenant, action, until, earlier)?);
     }
 }
 

@@ -46,7 +46,7 @@ use crate::decide::actor::encryption::{BodyEncryptor, EncryptedBody};
 use crate::decide::actor::leader_state::LeaderState;
 use crate::decide::actor::lease_requests::LeaseAttempt;
 use crate::decide::actor::redact::{self, StorageOptions};
-use crate::decide::actor::request::ActionRequest;
+use crate::decide::actor::request::{ActionRequest, BuiltCommand};
 use crate::decide::actor::targets;
 use crate::decide::external_detector::storage;
 use crate::decide::match_details::MatchDetails;
@@ -80,14 +80,6 @@ pub struct EvaluatedAction<'a> {
     /// The causes of the action's escalation, if approved targets can lift it.
     causes: Vec<Target>,
     person: Option<String>,
-}
-
-/// A command, together with the data that the actor needs after the command has been applied.
-pub struct BuiltCommand {
-    /// The command to propose.
-    pub command: CommandV1,
-    /// Human-readable explanations of why the policy's rules matched, to be returned to the caller.
-    pub match_details: MatchDetails,
 }
 
 impl CommandBuilder {

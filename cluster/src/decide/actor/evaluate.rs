@@ -9,10 +9,10 @@ use ractor::ActorRef;
 use nethical_ledger::command::HeaderV1;
 use nethical_protocol::error::{Code, Problem};
 
-use crate::decide::actor::command::{self, BuiltCommand};
+use crate::decide::actor::command;
 use crate::decide::actor::leader_state::LeaderState;
 use crate::decide::actor::repeated_denials::{self, DenialCache};
-use crate::decide::actor::request::{ActionRequest, Envelope};
+use crate::decide::actor::request::{ActionRequest, Envelope, Evaluation};
 use crate::decide::actor::{Message, digests, pseudonym};
 use crate::decide::scheduler::{Job, Panicked};
 
@@ -32,20 +32,6 @@ pub struct EvaluationJob {
     pub cpu_time: Result<Duration, Panicked>,
 }
 
-/// The result of evaluating one action.
-pub struct Evaluation {
-    pub built: BuiltCommand,
-    /// The monotonic time at which the evaluation began.
-    pub started_at: Duration,
-}
-
-impl Evaluation {
-    /// Returns `true` if the session's next action must wait until this command is applied.
-    pub fn updates_session(&self) -> bool {
-        matches!(&self.built.command.header, HeaderV1::Decide(decide) if decide.taint_update.is_some())
-    }
-}
-
 impl EvaluationJob {
     /// Creates an empty job for `actor`.
     pub fn new(leader_state: Arc<LeaderState>, denials: Arc<DenialCache>, actor: ActorRef<Message>) -> Self {
@@ -62,7 +48,7 @@ impl EvaluationJob {
         }
     }
 
-    fn evaluate(&mut self, request: &ActionRequest) -> Result<Evaluation, Problem> {
+    fn evaluate(&mut self, request: &mut ActionRequest) -> Result<Evaluation, Problem> {
         if self.leader_state.is_stopped() {
             return Err(Problem::new(Code::NotLeader, "the partition's leader has changed; try again"));
         }
@@ -71,7 +57,19 @@ impl EvaluationJob {
         if let Some(problem) = self.check_denial_cache(request) {
             return Err(problem);
         }
+        if let Some(evaluation) = request.evaluation.take()
+            && self.is_session_unchanged(&evaluation)
+        {
+            return Ok(*evaluation);
+        }
         Ok(Evaluation { built: self.builder.build(&self.leader_state, request)?, started_at })
+    }
+
+    /// Returns `true` if the session still has the version that was evaluated. The ledger checks this and all
+    /// other versions again, but a stale command costs a commit.
+    fn is_session_unchanged(&self, evaluation: &Evaluation) -> bool {
+        let HeaderV1::Decide(decide) = &evaluation.built.command.header else { return false };
+        self.leader_state.machine().lock().ledger.session(&decide.session_key()).version == decide.session_version
     }
 
     /// Returns a `denial-repeated` error if the action repeats a cached denial that is still valid.

@@ -31,10 +31,10 @@ use crate::decide::LeaderContext;
 use crate::decide::actor::agents::{ActiveAgent, AgentName, is_alive};
 use crate::decide::actor::digests::request_key;
 use crate::decide::actor::dry_runs::DryRuns;
-use crate::decide::actor::lease_requests::{LeaseAttempt, LeaseRequests};
+use crate::decide::actor::lease_requests::LeaseRequests;
 use crate::decide::actor::permits::{PendingActions, QueuePermits};
 use crate::decide::actor::repeated_denials::RepeatCounts;
-use crate::decide::actor::request::{ActionRequest, ActorReply, Envelope};
+use crate::decide::actor::request::{ActionRequest, ActorReply, EarlierAttempts, Envelope};
 use crate::decide::actor::scan::PendingScan;
 use crate::decide::actor::{AgentActor, supervisor};
 use crate::decide::apply::PartitionMachine;
@@ -219,16 +219,16 @@ impl LeaderState {
     }
 
     /// Submits an action to its agent's actor. A session's actions are evaluated in the order in which
-    /// they are submitted. When resubmitting an action after requesting leases, pass its
-    /// `lease_attempt` and its earlier `scan`.
+    /// they are submitted. When resubmitting an action after requesting leases, pass the
+    /// `earlier` results with which it was returned.
     pub fn submit(
         self: &Arc<Self>,
         tenant: Arc<Tenant>,
         action: Arc<Action>,
         deadline: Duration,
-        lease_attempt: LeaseAttempt,
-        scan: Option<Arc<ExternalScan>>,
+        earlier: EarlierAttempts,
     ) -> Result<oneshot::Receiver<ActorReply>, Problem> {
+        let EarlierAttempts { lease_attempt, scan, evaluation } = earlier;
         let now = self.now();
         let mut actors = self.actors.lock();
         // Check the flag while holding the lock. `stop` sets the flag and then takes this lock to
@@ -263,6 +263,7 @@ impl LeaderState {
             stale_retries: 0,
             pending_scan,
             scan,
+            evaluation,
             reply,
             permits,
             span,

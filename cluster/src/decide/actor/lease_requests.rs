@@ -37,9 +37,10 @@ pub enum LeaseStage {
 }
 
 /// The lease requests that have been made for an action so far.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum LeaseAttempt {
     /// No lease has been requested.
+    #[default]
     None,
     /// Leases were requested before the action was proposed, so the ledger has not seen it.
     BeforeProposal,

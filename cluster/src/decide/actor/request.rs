@@ -7,7 +7,7 @@ use ractor::ActorRef;
 use tokio::sync::oneshot;
 
 use nethical_analysis::detect::external::ExternalScan;
-use nethical_ledger::command::LeaseDemandV1;
+use nethical_ledger::command::{CommandV1, HeaderV1, LeaseDemandV1};
 use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
 
@@ -35,18 +35,50 @@ pub enum ActorReply {
     Unknown,
 }
 
+/// A command, together with the data that the actor needs after the command has been applied.
+pub struct BuiltCommand {
+    /// The command to propose.
+    pub command: CommandV1,
+    /// Human-readable explanations of why the policy's rules matched, to be returned to the caller.
+    pub match_details: MatchDetails,
+}
+
+/// The result of evaluating one action.
+pub struct Evaluation {
+    /// The command and its explanations.
+    pub built: BuiltCommand,
+    /// The monotonic time at which the evaluation began.
+    pub started_at: Duration,
+}
+
+impl Evaluation {
+    /// Returns `true` if the session's next action must wait until this command is applied.
+    pub fn updates_session(&self) -> bool {
+        matches!(&self.built.command.header, HeaderV1::Decide(decide) if decide.taint_update.is_some())
+    }
+}
+
+/// The results of earlier submissions of an action. The default value is for the first submission.
+#[derive(Default)]
+pub struct EarlierAttempts {
+    /// The lease requests that were made.
+    pub lease_attempt: LeaseAttempt,
+    /// The external detector's result.
+    pub scan: Option<Arc<ExternalScan>>,
+    /// An evaluation whose command was not proposed. The ledger rejects it if it has become stale.
+    pub evaluation: Option<Box<Evaluation>>,
+}
+
 /// An action that needs larger leases before it can be decided.
 pub struct ReturnedAction {
     /// The leases to request.
     pub demands: Vec<LeaseDemandV1>,
-    /// The value to pass when the action is submitted again.
-    pub attempt: LeaseAttempt,
     /// The tenant that the agent belongs to.
     pub tenant: Arc<Tenant>,
     /// The action to submit again.
     pub action: Arc<Action>,
-    /// The external detector's result, which is reused when the action is submitted again.
-    pub scan: Option<Arc<ExternalScan>>,
+    /// The value to pass when the action is submitted again.
+    pub earlier: EarlierAttempts,
 }
 
 /// A request to an agent's actor to decide one action.
@@ -69,6 +101,8 @@ pub struct ActionRequest {
     pub pending_scan: Option<PendingScan>,
     /// The external detector's result, once the action has been scanned.
     pub scan: Option<Arc<ExternalScan>>,
+    /// See [`EarlierAttempts::evaluation`]. It is used only once.
+    pub evaluation: Option<Box<Evaluation>>,
     /// Channel on which the reply is sent.
     pub reply: oneshot::Sender<ActorReply>,
     /// Permits that count this action against the limits of its tenant, agent and session on queued
@@ -100,10 +134,11 @@ impl ActionRequest {
     }
 
     /// Hands the action back to the caller, which must obtain larger leases before resubmitting it.
-    pub(crate) fn return_to_caller(self, demands: Vec<LeaseDemandV1>, attempt: LeaseAttempt) {
-        let Self { action, tenant, scan, reply, permits, .. } = self;
+    pub(crate) fn return_to_caller(self, demands: Vec<LeaseDemandV1>, lease_attempt: LeaseAttempt) {
+        let Self { action, tenant, scan, evaluation, reply, permits, .. } = self;
         drop(permits);
-        let returned = ReturnedAction { demands, attempt, tenant, action, scan };
+        let earlier = EarlierAttempts { lease_attempt, scan, evaluation };
+        let returned = ReturnedAction { demands, tenant, action, earlier };
         let _ = reply.send(ActorReply::LeaseShortfall(Box::new(returned)));
     }
 }
@@ -162,9 +197,9 @@ impl Envelope {
     }
 
     /// Runs `evaluate` on the request. If it panics, the caller receives an `internal` error.
-    pub fn evaluate<T>(&mut self, evaluate: impl FnOnce(&ActionRequest) -> T) -> T {
+    pub fn evaluate<T>(&mut self, evaluate: impl FnOnce(&mut ActionRequest) -> T) -> T {
         self.is_evaluating = true;
-        let result = evaluate(self.request());
+        let result = evaluate(self.request_mut());
         self.is_evaluating = false;
         result
     }

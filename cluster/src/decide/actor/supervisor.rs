@@ -144,6 +144,7 @@ mod tests {
             stale_retries: 0,
             pending_scan: None,
             scan: None,
+            evaluation: None,
             reply,
             permits,
             span,
