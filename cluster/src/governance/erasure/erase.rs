@@ -150,7 +150,10 @@ async fn fetch_missing_keys(erasure: &Erasure, replica: &PartitionReplica) -> Re
     };
     if replica.leader_state().is_some() {
         for retired_kek in needed_keks.into_iter().filter(is_missing) {
-            fetch_key(erasure, group, retired_kek).await?;
+            // An earlier erasure may have destroyed one of these keys, and this node then refuses it. Nothing is
+            // wrapped with that key any more. If a key is needed, rewrapping reports that it is missing.
+            let fetched = fetch_key(erasure, group, retired_kek).await;
+            sometimes!(fetched.is_err(), "a leader could not store a retired key-encryption key");
         }
     }
     Ok(ReconcileResult::Idle)
