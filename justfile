@@ -81,7 +81,7 @@ bench what='' *args:
 
 # Run the deterministic simulator (see sim/README.md).
 sim *args:
-    cargo run --quiet --locked --config .config/sim.toml --package nethical-sim --features probes -- {{args}}
+    cargo run --quiet --locked --release --package nethical-sim --features probes -- {{args}}
 
 # Inject faults into a real cluster (see chaos/README.md): just chaos run --plan kill-leaders --minutes 5
 chaos *args:
