@@ -71,7 +71,8 @@ fn check_unenforced(recorded: &RecordedDecision<'_>) -> Option<String> {
 
 fn is_listed_as_reason(decision: &DecisionLeaf, limit: u32) -> bool {
     let names_limit = |(kind, number): &(u8, u64)| {
-        [reason::QUOTA_EXCEEDED, reason::COST_ABOVE_CAP].contains(kind) && *number == u64::from(limit)
+        [reason::QUOTA_EXCEEDED, reason::COST_ABOVE_CAP, reason::COUNTERS_FULL].contains(kind)
+            && *number == u64::from(limit)
     };
     decision.reasons.iter().any(names_limit)
 }

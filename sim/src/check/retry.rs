@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use nethical_audit::leaf::reason;
 use nethical_protocol::ids::KeyedId;
 
 use super::{CheckInput, RecordedDecision};
@@ -27,6 +28,10 @@ pub fn check(input: &CheckInput<'_>) -> Vec<String> {
     let mut retry_times: BTreeMap<KeyedId, u64> = BTreeMap::new();
     for recorded in input.all_decisions() {
         if recorded.operation.is_none_or(|operation| operation.tenant != SPREAD_TENANT) {
+            continue;
+        }
+        // A limit without room for its counter is reported as exceeded too, but has no retry time.
+        if recorded.decision.reasons.iter().any(|(kind, _)| *kind == reason::COUNTERS_FULL) {
             continue;
         }
         let agent = recorded.decision.agent;
