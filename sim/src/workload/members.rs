@@ -153,7 +153,10 @@ impl Workload {
 
     /// Starts removing a node, and cancels the removal after `for_ms`.
     async fn leave_and_cancel(&self, node: u64, for_ms: u64, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
-        self.execute_member_op(node, MemberOperation::Leave, rng).await?;
+        if self.execute_member_op(node, MemberOperation::Leave, rng).await.is_err() {
+            // The request may still take effect, so the removal is completed.
+            return self.leave(node, MemberOperation::Leave, rng).await;
+        }
         self.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
         let Ok(list) = self.execute_member_op(node, MemberOperation::Undrain, rng).await else {
             // The cancellation came too late, or its outcome is unknown. A member list cannot show
