@@ -796,7 +796,8 @@ fn slow_a_cluster_that_was_restored_without_a_segment_works_and_reports_the_loss
     cluster.run_ok("nethical tenant put newcomer");
     for tenant in ["bank", "newcomer"] {
         let deleted = cluster.run_ok(&format!("nethical tenant delete {tenant} --yes --wait 3m"));
-        assert!(deleted.contains("erased") && deleted.contains(LOST), "{deleted}");
+        // The tenant's key also protects the lost records, so they are no exception.
+        assert!(deleted.contains("erased") && !deleted.contains(LOST), "{deleted}");
     }
     let report = cluster.json("nethical audit verify");
     assert!(report["ok"] == true && report["erased"].as_u64() >= Some(2), "{report}");
