@@ -37,6 +37,9 @@ fn reads_are_partial_and_quick(signal: Signal) {
         assert_eq!(status, 200, "{decision}");
     }
 
+    // A follower that loses its leader lists only the records that it knows to be committed. Equal checksums
+    // show that every replica has applied all of them.
+    ok(&cluster, "cluster checksum");
     let status = cluster.get(1, "/v1/status").expect("the status");
     let groups = status["partitions"].as_array().expect("partitions");
     let partitions: Vec<&Value> = groups.iter().filter(|group| group["home"] != "").collect();
