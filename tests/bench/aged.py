@@ -15,7 +15,7 @@ from load import Http
 #: The limit that gives each user a monthly budget. A conversation never exhausts it.
 USER_BUDGET = ["--budget", "100000", "--unit", "credits", "--window", "month", "--key", "user"]
 #: One in this many users asks to be erased.
-USERS_PER_ERASURE = 1_000
+USERS_PER_ERASURE = 10_000
 #: One in this many users breaks a rule, which creates a risk profile.
 USERS_PER_VIOLATION = 20
 USERS_PER_BATCH = 100
@@ -37,13 +37,13 @@ def conversation(rng, tenant, number):
     return [action, fields | {"kind": "observation", "name": action["name"], "args": {"content": content}}]
 
 
-async def converse(keys, users):
-    """Holds one conversation for each user. Returns the tenants and names of the users to erase."""
-    firsts = iter(range(0, users, USERS_PER_BATCH))
-    leaving = []
+async def converse(keys, start, end):
+    """Holds one conversation for each user in a range. Returns the tenant and name of one user per batch."""
+    firsts = iter(range(start, end, USERS_PER_BATCH))
+    samples = []
 
     async def repeat(number):
-        rng = random.Random(number)
+        rng = random.Random(start + number)
         tenant = TENANTS[number % len(TENANTS)]
         http = Http(shop.HTTP_BASE + shop.NODES[number % len(shop.NODES)])
         for first in firsts:
@@ -53,12 +53,11 @@ async def converse(keys, users):
             verdicts = shop.VERDICT.findall(response)
             if len(verdicts) != len(actions) or b"counters-full" in response:
                 raise RuntimeError(f"user {first} or one of the next was not served: {shop.error_code(response)}")
-            if first % USERS_PER_ERASURE == 0:
-                leaving.append((tenant, actions[-1]["context"]["user"]["id"]))
+            samples.append((tenant, actions[-1]["context"]["user"]["id"]))
         http.close()
 
     await asyncio.gather(*map(repeat, range(CONNECTIONS)))
-    return leaving
+    return samples
 
 
 def fill_percent(cluster):
@@ -75,8 +74,11 @@ def fill_percent(cluster):
 async def age(cluster, keys, users):
     """Serves `users` users, and erases some of them."""
     begun = time.monotonic()
-    leaving = await converse(keys, users)
+    # The erasures come early, because each one searches a long audit log for a second to count its records.
+    early_users = users // USERS_PER_ERASURE * USERS_PER_BATCH
+    leaving = await converse(keys, 0, early_users)
     for number, (tenant, user) in enumerate(leaving, start=1):
         wait_s = 300 if number == len(leaving) else 0
         cluster.cli("audit", "erase", "--tenant", tenant, "--person", user, "--wait", str(wait_s))
+    await converse(keys, early_users, users)
     print(f"served {users} users and erased {len(leaving)} in {time.monotonic() - begun:.0f} s", file=sys.stderr)
