@@ -196,9 +196,9 @@ impl Workload {
             // The cluster should accept a repeated request for a node that is already leaving. If
             // it refused one, return the error. Other checks then report that the node was never
             // removed.
-            let was_leaving = self.is_leaving(node);
+            let is_repeat_refused = problem.code == Code::InvalidChange && self.is_leaving(node);
             self.fleet.clock().sleep(LATE_ADMIN_OP_MAX).await;
-            if was_leaving || !self.is_leaving(node) {
+            if is_repeat_refused || !self.is_leaving(node) {
                 return Err(problem);
             }
         }
