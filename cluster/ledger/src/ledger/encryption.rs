@@ -61,7 +61,7 @@ impl Ledger {
         }
     }
 
-    /// Records the use of a subject's derived key. After an erasure, only stored keys can be recovered.
+    /// Records the use of a subject's derived key. A subject that was erased no longer has one.
     fn record_unless_erased(&mut self, id: &SubjectId) {
         let (generation, _) = self.subjects.key(id);
         if generation == 0 {
