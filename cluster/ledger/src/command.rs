@@ -301,6 +301,9 @@ pub struct LeaseGrantV1 {
     /// Whether the request was refused because the parent had too few units left and no other
     /// partition could return any.
     pub is_refused: bool,
+    /// The most units that the parent could still grant to this partition when it refused. A smaller
+    /// action that fits into them is not affected by the refusal.
+    pub available_units: u64,
     /// Whether the request was refused because the parent has no room for the counter or the lease.
     pub is_table_full: bool,
     /// Nanoseconds until the parent partition has enough units available, or 0 if that is unknown.

@@ -82,6 +82,8 @@ pub enum OutcomeV1 {
         /// Nanoseconds until enough units are available, or 0 if they are available now or the time
         /// is unknown.
         wait_ns: u64,
+        /// Units that are neither used nor leased after this grant.
+        free_units: u64,
         /// Other child partitions that may still hold units of the limit.
         other_children: Vec<u32>,
         /// Total usage of the limit that all partitions have reported so far.

@@ -170,6 +170,41 @@ fn slow_limits_on_arguments_stay_exact_across_a_failover() {
     assert_eq!((count("allow"), count("block")), (3, 7), "{response}");
 }
 
+/// Compares a sequence of refunds with an exact counter. The agents are in different partitions, so the
+/// remainder is usually split between several leases and their parent.
+#[test]
+fn an_amount_that_fits_is_allowed_when_no_other_action_is_in_flight() {
+    const CAP: u64 = 500;
+    let shop = Shop::new(Cluster::start_nodes(1, &["--region=eu-west-1", "--partitions=3"]));
+    for (tool, kind) in [
+        ("daily", "--budget 500 --window month"),
+        ("rolling", "--rolling 500 --window 1d"),
+        ("lifetime", "--lifetime 500"),
+    ] {
+        shop.run(&format!("limit set shop {tool} {kind} --unit usd --sum args.amount --key user --tool {tool}"));
+        for agents in 1..=3 {
+            // Each step leaves this much of the cap, or exceeds the cap by one if it is `None`.
+            for steps in [
+                &[Some(490), None, Some(0)][..],
+                &[Some(400), Some(300), Some(200), Some(100), Some(0), None],
+                &[Some(499), None, Some(498), None, Some(20), None, Some(19), Some(1), None, Some(0)],
+            ] {
+                let user = format!("user-{agents}-{}", steps.len());
+                let mut remaining = CAP;
+                for (index, left) in steps.iter().enumerate() {
+                    let amount = left.map_or(remaining + 1, |left| remaining - left);
+                    let mut action = call(&user, tool, json!({ "amount": amount }));
+                    action["agent_id"] = json!(format!("support-{}", index % agents));
+                    let decision = shop.decide(&action);
+                    let expected = if left.is_some() { "allow" } else { "block" };
+                    assert_eq!(decision["verdict"], expected, "{tool}, {user}, {amount} of {remaining}: {decision}");
+                    remaining = left.unwrap_or(remaining);
+                }
+            }
+        }
+    }
+}
+
 #[test]
 fn a_rule_reads_an_earlier_result_until_its_user_is_erased() {
     let shop = Shop::new(Cluster::start_one_node());

@@ -93,13 +93,10 @@ impl Ledger {
     fn lease_request(&self, lease: LeaseKey, cost: u64, is_critical: bool, now_ns: u64) -> LeaseDemandV1 {
         let share = self.quota.leases.share(&lease);
         let waiting_units = cost.saturating_add(share.debt(now_ns));
-        // For a non-refilling limit, subtract the lease's remaining balance from the request. The
-        // parent may have too few units left to cover the whole cost, but enough to cover the
-        // difference. The balance of a refilling limit may expire before the grant arrives, so it
-        // is not subtracted.
-        let balance = share.balance(now_ns);
-        let may_expire = share.until_ns != u64::MAX;
-        let needed_units = if may_expire || balance >= waiting_units { waiting_units } else { waiting_units - balance };
+        // The parent may have too few units left for the whole cost, but enough for the difference.
+        // If the lease has expired when the request arrives, the action requests the rest afterwards.
+        let balance = share.renewable_balance(now_ns);
+        let needed_units = if balance >= waiting_units { waiting_units } else { waiting_units - balance };
         let mut advance_units = self.target_lease_size(&lease, is_critical, now_ns);
         if let Some(limit) = self.limit_of_lease(&lease, now_ns)
             && limit.definition.has_many_counters()
@@ -307,7 +304,7 @@ impl Ledger {
         } else {
             self.quota.grant_non_refilling(meter.cap(), demand, self.now_ns)
         };
-        let Some(GrantResult { lifetime_ns, granted, wait_ns, used, closed }) = result else {
+        let Some(GrantResult { lifetime_ns, granted, wait_ns, free_units, used, closed }) = result else {
             return OutcomeV1::LeaseTableFull;
         };
 
@@ -327,7 +324,7 @@ impl Ledger {
         let mut other_children: Vec<u32> = other_children.map(|(child, _)| child).collect();
         other_children.sort_unstable();
         other_children.dedup();
-        OutcomeV1::LeaseGranted { lifetime_ns, granted, wait_ns, other_children, used, closed }
+        OutcomeV1::LeaseGranted { lifetime_ns, granted, wait_ns, free_units, other_children, used, closed }
     }
 
     /// Returns the value of [`LeaseGrantV1::headroom`] for a lease that this partition grants.

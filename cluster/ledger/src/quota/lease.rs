@@ -115,6 +115,8 @@ pub struct LeaseShare {
     pub until_ns: u64,
     /// Log time until which the parent's last refusal is in effect.
     pub refused_until_ns: u64,
+    /// The [`LeaseGrantV1::available_units`] of the last refusal.
+    pub available_units: u64,
     /// Log time at which the parent expects to have enough units again, according to its last
     /// refusal, or 0 if unknown.
     pub available_at_ns: u64,
@@ -152,6 +154,12 @@ impl LeaseShare {
     /// treats the lease as expired slightly earlier than the parent does.
     pub fn balance(&self, now_ns: u64) -> u64 {
         if now_ns < self.until_ns.saturating_sub(CLOCK_SKEW_NS) { self.counters.balance() } else { 0 }
+    }
+
+    /// Returns the unspent units that the parent may still count as leased. Unlike [`Self::balance`], this
+    /// includes units that have only just expired here, because a request extends their lifetime.
+    pub fn renewable_balance(&self, now_ns: u64) -> u64 {
+        if now_ns < self.until_ns.saturating_add(2 * CLOCK_SKEW_NS) { self.counters.balance() } else { 0 }
     }
 
     /// Pins `amount` units for `duration_ns` nanoseconds. If several actions are waiting, the
@@ -242,6 +250,8 @@ pub struct GrantResult {
     /// Nanoseconds until enough units are available, or 0 if they are available now or the time is
     /// unknown.
     pub wait_ns: u64,
+    /// Units that are neither used nor leased after this grant.
+    pub free_units: u64,
     /// Total units used by all children, as far as they have reported them.
     pub used: u64,
     /// The part of `used` that was spent under leases that are closed.
@@ -326,9 +336,10 @@ impl Leases {
         }
         // If the child has not received the previous grant yet, repeat that grant instead of adding
         // to it.
+        let mut free_units = cap.saturating_sub(leased_elsewhere).saturating_sub(account.outstanding());
         if received >= account.granted {
-            let free = cap.saturating_sub(leased_elsewhere).saturating_sub(account.outstanding());
-            let grant = units_to_grant(free, demand);
+            let grant = units_to_grant(free_units, demand);
+            free_units -= grant;
             account.granted = account.granted.saturating_add(grant);
             sometimes!(grant > 0, "a lease was granted");
             sometimes!(grant == 0 && demand.needed_units > 0, "a parent had no capacity left to lease");
@@ -340,7 +351,7 @@ impl Leases {
         }
 
         // A child needs an account only for a grant, or to report a debt or a credit.
-        let result = GrantResult { lifetime_ns: (0, u64::MAX), granted: 0, wait_ns: 0, used, closed: 0 };
+        let result = GrantResult { lifetime_ns: (0, u64::MAX), granted: 0, wait_ns: 0, free_units, used, closed: 0 };
         if existing.is_none() && account.granted == 0 && reported.debt() == 0 && reported.credited == 0 {
             return Some(result);
         }
@@ -408,6 +419,7 @@ impl Leases {
         share.refused_until_ns =
             refusal_deadline(if is_wait_known { grant.wait_ns.min(REFUSAL_NS) } else { REFUSAL_NS });
         share.available_at_ns = if is_wait_known { refusal_deadline(grant.wait_ns) } else { 0 };
+        share.available_units = grant.available_units;
         share.is_refused_to_all = grant.is_refused && grant.is_critical;
         share.is_parent_full = grant.is_table_full;
         if grant.is_refused || is_wait_known {
@@ -533,9 +545,10 @@ impl Meter {
         // After a refusal for an ordinary action, the parent may still have units that are set
         // aside for critical actions.
         let may_get_reserve = is_critical && !share.is_refused_to_all;
-        // The action that pinned the units may yet be denied by another limit, so they are not spent.
-        let lacks_only_pinned_units = cost <= share.balance(now_ns);
-        if !share.is_refused(has_requested_lease, now_ns) || may_get_reserve || lacks_only_pinned_units {
+        // The refusal may have been for a larger action. Pinned units count here, because the action
+        // that pinned them may yet be denied by another limit.
+        let may_fit = cost <= share.balance(now_ns).saturating_add(share.available_units);
+        if !share.is_refused(has_requested_lease, now_ns) || may_get_reserve || may_fit {
             return CapacityCheck::LeaseShort;
         }
         if share.is_parent_full {

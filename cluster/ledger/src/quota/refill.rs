@@ -106,11 +106,12 @@ impl Quota {
         let is_grant_received = existing.is_none_or(|existing| acknowledged >= existing.granted);
         let grant = if is_grant_received { units_to_grant(free, demand) } else { 0 };
         sometimes!(grant > 0, "a lease on a refilling limit was granted");
+        let free_units = free - grant;
         // The parent normally creates no account for a child to which it grants nothing. The
         // exception is a child that has overdrawn its lease, because the parent needs an account to
         // record that debt.
         if grant == 0 && existing.is_none() && (demand.needed_units == 0 || reported.debt() == 0) {
-            return Some(GrantResult { lifetime_ns: (0, 0), granted: 0, wait_ns, used, closed: 0 });
+            return Some(GrantResult { lifetime_ns: (0, 0), granted: 0, wait_ns, free_units, used, closed: 0 });
         }
         if self.leases.is_full_for_account(&account_key) {
             return None;
@@ -134,7 +135,14 @@ impl Quota {
             let level = level_before.saturating_add(meter.scaled(grant));
             self.buckets.insert(counter, Bucket::Rate { at_ns: now_ns, level, period_ns });
         }
-        Some(GrantResult { lifetime_ns: (account_key.0.window_ns, until_ns), granted, wait_ns, used, closed: 0 })
+        Some(GrantResult {
+            lifetime_ns: (account_key.0.window_ns, until_ns),
+            granted,
+            wait_ns,
+            free_units,
+            used,
+            closed: 0,
+        })
     }
 
     /// Advances the parent's counter to `now_ns` by removing expired lease lifetimes and recording

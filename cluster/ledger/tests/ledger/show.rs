@@ -44,7 +44,7 @@ pub fn show(applied: &Applied) -> String {
             wait_ns,
             other_children,
             used,
-            closed: _,
+            ..
         } => {
             let life = match (lifetime_start_ns, until_ns) {
                 (0, _) | (_, &u64::MAX) => String::new(),

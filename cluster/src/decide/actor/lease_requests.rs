@@ -12,13 +12,20 @@ use nethical_ledger::share::FairMap;
 use nethical_protocol::error::Problem;
 use nethical_protocol::limits::LEASE_PREFETCHES_MAX;
 
-/// How long the parent partition treats a shared limit as exhausted, after all partitions have
-/// reported that they have no unused capacity to give back. Without this pause, every further
-/// request would ask the partitions again, and each of them would write a Raft entry to respond.
-const EXHAUSTED_TTL: Duration = Duration::from_millis(500);
+/// How long the parent partition remembers that a recall found too few units. Without this cache, every
+/// further request would ask the partitions again, and each of them would write a Raft entry to respond.
+const SHORTAGE_TTL: Duration = Duration::from_millis(500);
 
-/// Maximum number of leases that are cached as exhausted.
-const EXHAUSTED_LEASES_MAX: usize = 4_096;
+/// Maximum number of leases with a cached shortage.
+const SHORTAGES_MAX: usize = 4_096;
+
+/// The result of a recall that found too few units for a request.
+#[derive(Clone, Copy)]
+struct Shortage {
+    at: Duration,
+    /// The unspent units of the limit in all partitions, except those granted to waiting actions.
+    unspent_units: u64,
+}
 
 /// The parent partition's response to a lease request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,14 +76,14 @@ struct InFlight {
 }
 
 /// A leader's lease requests. At most one request per lease is in flight at a time. On a parent
-/// partition, this also caches which leases were recently exhausted.
+/// partition, this also caches which leases recently had too few units.
 #[derive(Default)]
 pub struct LeaseRequests {
     /// Leases that have a request in flight, each with its next request. An action that arrives
     /// after a request was sent joins the next request. It cannot join the request in flight, which
     /// asks only for the capacity that earlier actions need.
     in_flight: Mutex<FairMap<(LeaseKey, bool), InFlight>>,
-    exhausted: Mutex<BTreeMap<(LeaseKey, bool), Duration>>,
+    shortages: Mutex<BTreeMap<(LeaseKey, bool), Shortage>>,
 }
 
 /// Returns the key under which lease requests are coalesced. Requests for critical actions are kept
@@ -144,18 +151,24 @@ impl LeaseRequests {
         self.in_flight.lock().get(&(*lease, false)).is_some_and(|current| current.is_renewal)
     }
 
-    pub(crate) fn is_exhausted(&self, demand: &LeaseDemandV1, now: Duration) -> bool {
-        self.exhausted
-            .lock()
-            .get(&coalescing_key(demand))
-            .is_some_and(|exhausted_at| now.saturating_sub(*exhausted_at) < EXHAUSTED_TTL)
+    /// Returns the units that the requesting child could get, if a recent recall has shown that they are
+    /// too few for `demand`. Returns `None` if another recall could help.
+    pub(crate) fn cached_shortage(&self, demand: &LeaseDemandV1, now: Duration) -> Option<u64> {
+        let shortage = *self.shortages.lock().get(&coalescing_key(demand))?;
+        let available_units = shortage.unspent_units.saturating_sub(demand.counters.balance());
+        if now.saturating_sub(shortage.at) >= SHORTAGE_TTL || demand.needed_units <= available_units {
+            return None;
+        }
+        Some(available_units)
     }
 
-    pub(crate) fn record_exhausted(&self, demand: &LeaseDemandV1, now: Duration) {
-        let mut exhausted = self.exhausted.lock();
-        exhausted.retain(|_, exhausted_at| now.saturating_sub(*exhausted_at) < EXHAUSTED_TTL);
-        if exhausted.len() < EXHAUSTED_LEASES_MAX {
-            exhausted.insert(coalescing_key(demand), now);
+    /// Records that the parent had only `free_units` left for `demand` after recalling the other children's units.
+    pub(crate) fn record_shortage(&self, demand: &LeaseDemandV1, free_units: u64, now: Duration) {
+        let mut shortages = self.shortages.lock();
+        shortages.retain(|_, shortage| now.saturating_sub(shortage.at) < SHORTAGE_TTL);
+        if shortages.len() < SHORTAGES_MAX {
+            let unspent_units = free_units.saturating_add(demand.counters.balance());
+            shortages.insert(coalescing_key(demand), Shortage { at: now, unspent_units });
         }
     }
 }

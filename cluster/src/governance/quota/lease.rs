@@ -338,11 +338,11 @@ async fn grant(
 ) -> Result<LeaseGrantV1, GrantError> {
     let first = propose_grant(replica, leader_state, request).await?;
     if first.covers(&request) {
-        return Ok(first.to_grant(&request, false));
+        return Ok(first.to_grant(&request));
     }
-    if leader_state.lease_requests.is_exhausted(&request, quota.env.clock.now()) {
+    if let Some(available_units) = leader_state.lease_requests.cached_shortage(&request, quota.env.clock.now()) {
         sometimes!(true, "a lease was refused without another recall");
-        return Ok(first.to_grant(&request, true));
+        return Ok(first.to_refusal(&request, available_units.max(first.free_units)));
     }
 
     let remaining = first.remaining_demand(&request);
@@ -368,17 +368,17 @@ async fn grant(
     let second = if may_have_more { propose_grant(replica, leader_state, remaining).await } else { Ok(first) };
     let second = second.map(|second| GrantResult { used: second.used.max(used), ..second });
     match second {
-        Ok(second) if second.covers(&request) => Ok(second.to_grant(&request, false)),
+        Ok(second) if second.covers(&request) => Ok(second.to_grant(&request)),
         // The limit counts as exhausted only if every child has responded to the recall or is lost.
         Ok(second) if all_responded => {
             sometimes!(
                 second.newly_granted(&request) > 0,
                 "a parent had less capacity than the waiting actions needed"
             );
-            leader_state.lease_requests.record_exhausted(&request, quota.env.clock.now());
-            Ok(second.to_grant(&request, true))
+            leader_state.lease_requests.record_shortage(&request, second.free_units, quota.env.clock.now());
+            Ok(second.to_refusal(&request, second.free_units))
         }
-        Ok(second) if second.newly_granted(&request) > 0 => Ok(second.to_grant(&request, false)),
+        Ok(second) if second.newly_granted(&request) > 0 => Ok(second.to_grant(&request)),
         Ok(_) => Err(GrantError::Unavailable(
             "another partition may hold an unused portion of the limit, but did not respond".to_owned(),
         )),
@@ -422,6 +422,7 @@ pub(super) struct GrantResult {
     lifetime_ns: (u64, u64),
     granted: u64,
     wait_ns: u64,
+    free_units: u64,
     other_children: Vec<u32>,
     used: u64,
     closed: u64,
@@ -467,14 +468,20 @@ impl GrantResult {
         }
     }
 
-    /// Builds the response to `request`. `is_refused` reports that the limit is exhausted.
-    fn to_grant(&self, request: &LeaseDemandV1, is_refused: bool) -> LeaseGrantV1 {
+    /// Builds the response to a request that the limit cannot satisfy. It may still contain a partial grant.
+    fn to_refusal(&self, request: &LeaseDemandV1, available_units: u64) -> LeaseGrantV1 {
+        LeaseGrantV1 { is_refused: true, available_units, ..self.to_grant(request) }
+    }
+
+    /// Builds the response to `request`.
+    fn to_grant(&self, request: &LeaseDemandV1) -> LeaseGrantV1 {
         let Self { lifetime_ns, granted, wait_ns, used, closed, .. } = *self;
         LeaseGrantV1 {
             lease: request.lease,
             lifetime_ns,
             granted,
-            is_refused,
+            is_refused: false,
+            available_units: 0,
             is_table_full: false,
             wait_ns,
             is_critical: request.is_critical,
@@ -497,9 +504,9 @@ async fn propose_grant(
     let proposed = replica.propose(leader_state, HeaderV1::GrantLease(request), Vec::new(), PROPOSE_TIMEOUT).await;
     let (entry, position) = proposed.map_err(|problem| GrantError::Unavailable(problem.detail))?;
     match entry.results[position].outcome.clone() {
-        OutcomeV1::LeaseGranted { lifetime_ns, granted, wait_ns, other_children, used, closed, .. } => {
+        OutcomeV1::LeaseGranted { lifetime_ns, granted, wait_ns, free_units, other_children, used, closed } => {
             let headroom = replica.machine.lock().ledger.lease_headroom(&request.lease);
-            Ok(GrantResult { lifetime_ns, granted, wait_ns, other_children, used, closed, headroom })
+            Ok(GrantResult { lifetime_ns, granted, wait_ns, free_units, other_children, used, closed, headroom })
         }
         OutcomeV1::LeaseTableFull => Err(GrantError::TableFull),
         OutcomeV1::SlotElsewhere => Err(GrantError::SlotElsewhere),
