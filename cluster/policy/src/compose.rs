@@ -50,8 +50,8 @@ pub(super) static TOO_MANY_REQUIREMENTS: LazyLock<RuleAnnotations> = LazyLock::n
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Requirement<'a> {
     Obligation(&'a str),
-    /// The approver must be a member of at least one of these groups.
-    Approvers(BTreeSet<&'a str>),
+    /// This many people must approve, each of whom is in one of these groups if there are any.
+    Approvers(u8, BTreeSet<&'a str>),
 }
 
 /// Builds the result from all matching rules. If a bundle lacks a required permit, `matched` must
@@ -115,7 +115,8 @@ fn escalation_digest(matched: &[&RuleAnnotations]) -> [u8; 32] {
         let mut groups = rule.approvers.clone();
         groups.sort_unstable();
         // The joined string is unambiguous, because group names cannot contain commas.
-        rules.insert(Sha256::new_with_prefix(rule.hash()).chain_update(groups.join(",")).finalize());
+        let digest = Sha256::new_with_prefix(rule.hash()).chain_update([rule.min_approvers]);
+        rules.insert(digest.chain_update(groups.join(",")).finalize());
     }
     Sha256::digest(Vec::from_iter(rules).concat())
 }
@@ -123,8 +124,9 @@ fn escalation_digest(matched: &[&RuleAnnotations]) -> [u8; 32] {
 fn requirements(rule: &RuleAnnotations) -> BTreeSet<Requirement<'_>> {
     let mut required: BTreeSet<Requirement<'_>> =
         rule.obligations.iter().map(|id| Requirement::Obligation(id)).collect();
-    if !rule.approvers.is_empty() {
-        required.insert(Requirement::Approvers(rule.approvers.iter().map(|group| &**group).collect()));
+    if rule.restricts_approvers() {
+        required
+            .insert(Requirement::Approvers(rule.min_approvers, rule.approvers.iter().map(|group| &**group).collect()));
     }
     required
 }

@@ -116,6 +116,7 @@ fn differences(old_rule: &Statement, new_rule: &Statement) -> Vec<&'static str> 
         ("conditions", differs(&["conditions"])),
         ("obligations", old_rule.rule.obligations != new_rule.rule.obligations),
         ("approvers", approvers(old_rule) != approvers(new_rule)),
+        ("min_approvers", old_rule.rule.min_approvers != new_rule.rule.min_approvers),
         ("approval_ttl", old_rule.rule.approval_ttl_s != new_rule.rule.approval_ttl_s),
         ("reason", old_rule.rule.reason != new_rule.rule.reason),
     ];

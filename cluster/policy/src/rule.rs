@@ -7,7 +7,7 @@ use nethical_protocol::sha256::Sha256;
 
 use nethical_analysis::Danger;
 use nethical_protocol::decision::{EnforcementMode, Verdict};
-use nethical_protocol::limits::{APPROVAL_TTL_S_MAX, APPROVER_GROUPS_MAX, NAME_BYTES_MAX};
+use nethical_protocol::limits::{APPROVAL_TTL_S_MAX, APPROVER_GROUPS_MAX, MIN_APPROVERS_MAX, NAME_BYTES_MAX};
 
 /// The id of the implicit rule that blocks an action when no permit matches. A policy may not use
 /// this id.
@@ -88,9 +88,11 @@ pub struct RuleAnnotations {
     /// The value of `@approval_ttl`, which is the time limit for an approval in seconds, or 0 if
     /// there is none.
     pub approval_ttl_s: u32,
-    /// The comma-separated groups in `@approvers`. The approver must belong to at least one of
+    /// The comma-separated groups in `@approvers`. An approver must belong to at least one of
     /// them. If the list is empty, any approver may respond.
     pub approvers: Vec<Arc<str>>,
+    /// The value of `@min_approvers`, which is the number of different people who must approve. The default is 1.
+    pub min_approvers: u8,
 }
 
 impl RuleAnnotations {
@@ -106,6 +108,7 @@ impl RuleAnnotations {
             mode: EnforcementMode::Enforce,
             approval_ttl_s,
             approvers,
+            min_approvers: 1,
             is_security_rule: false,
         }
     }
@@ -157,6 +160,10 @@ impl RuleAnnotations {
             record_error(Err(error));
             Vec::new()
         });
+        let min_approvers = read_min_approvers(policy.annotation("min_approvers"), verdict).unwrap_or_else(|error| {
+            record_error(Err(error));
+            1
+        });
         (
             Self {
                 id: id.into(),
@@ -166,10 +173,17 @@ impl RuleAnnotations {
                 mode,
                 approval_ttl_s,
                 approvers,
+                min_approvers,
                 is_security_rule: false,
             },
             errors,
         )
+    }
+
+    /// Returns `true` if the rule names approver groups or requires several people. Neither an approved
+    /// target nor the user at a coding agent's prompt can then stand in for them.
+    pub fn restricts_approvers(&self) -> bool {
+        !self.approvers.is_empty() || self.min_approvers > 1
     }
 
     /// Returns `true` if this is a built-in rule. [`DEFAULT_DENY`] does not count as one.
@@ -212,8 +226,10 @@ impl AnnotationError {
 }
 
 fn check_known_annotation(key: &str) -> Option<AnnotationError> {
-    let is_known = ["id", "verdict", "mode", "obligation", "reason", "approval_ttl", "approvers"].contains(&key);
-    let help = "the supported annotations are @id, @verdict, @mode, @obligation, @reason, @approval_ttl and @approvers";
+    let is_known =
+        ["id", "verdict", "mode", "obligation", "reason", "approval_ttl", "approvers", "min_approvers"].contains(&key);
+    let help = "the supported annotations are @id, @verdict, @mode, @obligation, @reason, @approval_ttl, @approvers \
+                and @min_approvers";
     (!is_known).then(|| AnnotationError::new(key, format!("unknown annotation @{key}"), help))
 }
 
@@ -302,6 +318,19 @@ fn read_approvers(text: Option<&str>, verdict: Verdict) -> Result<Vec<Arc<str>>,
         return invalid(message, "write @approvers(\"finance, legal\")");
     }
     Ok(groups.into_iter().map(Into::into).collect())
+}
+
+fn read_min_approvers(text: Option<&str>, verdict: Verdict) -> Result<u8, AnnotationError> {
+    let Some(text) = text else { return Ok(1) };
+    let invalid = |message: String, help: &str| Err(AnnotationError::new("min_approvers", message, help));
+    if verdict != Verdict::Escalate {
+        let message = "@min_approvers needs @verdict(\"escalate\")".to_owned();
+        return invalid(message, "only escalated actions need approval");
+    }
+    match text.parse() {
+        Ok(count @ 1..=MIN_APPROVERS_MAX) => Ok(count),
+        _ => invalid(format!("@min_approvers must be 1 to {MIN_APPROVERS_MAX}"), "write @min_approvers(\"2\")"),
+    }
 }
 
 fn read_obligations(text: Option<&str>) -> Result<Vec<Arc<str>>, AnnotationError> {

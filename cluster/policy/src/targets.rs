@@ -234,7 +234,7 @@ impl DecidingBundles {
         quota_levels_for: impl Fn(&Bundle) -> Vec<QuotaLevel>,
     ) -> Result<Vec<Target>, String> {
         let mut rules = evaluation.rules.iter().filter_map(|rule| self.describe(*rule));
-        if let Some(rule) = rules.find(|rule| !rule.approvers.is_empty()) {
+        if let Some(rule) = rules.find(|rule| rule.restricts_approvers()) {
             return Err(format!("rule `{}` requires specific approvers", rule.id));
         }
         let mut targets = targets_of(action, &analysis.footprint, &analysis.recipients)?;

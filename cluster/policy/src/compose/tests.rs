@@ -13,6 +13,7 @@ const HOUR_S: u32 = APPROVAL_TTL_S_DEFAULT as u32;
 
 fn rule(id: &str, verdict: Verdict, obligations: &[&str], approvers: &[&str]) -> RuleAnnotations {
     RuleAnnotations {
+        min_approvers: 1,
         is_security_rule: false,
         mode: EnforcementMode::Enforce,
         id: id.into(),

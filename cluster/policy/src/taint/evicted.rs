@@ -71,7 +71,7 @@ impl SessionView<'_> {
                 let before = bundle.evaluate(&PolicyInput { analysis: &current, ..input });
                 let after = bundle.evaluate(&PolicyInput { analysis: &candidate, ..input });
                 let further = further_rules(bundle, &before, &after);
-                adds_approvers |= further.iter().any(|rule| !rule.approvers.is_empty());
+                adds_approvers |= further.iter().any(|rule| rule.restricts_approvers());
                 is_safe &= further.iter().all(|rule| rule.verdict < Verdict::Block);
                 is_safe &= before.matches.iter().all(|rule| after.matches.contains(rule));
             }
