@@ -277,26 +277,61 @@ string_enum! {
     // Snapshots and audit records store the position of a variant, so add new ones at the end.
     /// The state of an approval.
     pub enum ApprovalState {
-        /// The approval is waiting for an approver.
+        /// The approval is waiting for one or more approvers.
         Pending = "pending",
         /// The agent may perform the action once.
         Approved = "approved",
-        /// The approver has denied the action.
+        /// An approver has denied the action.
         Denied = "denied",
         /// The approval was not answered in time, or was approved but not used in time.
         Expired = "expired",
         /// The approval has allowed its action.
         Used = "used",
-        /// The approval is no longer needed, because the agent's user has answered the approval prompt
-        /// directly, outside Nethical.
+        /// The approval is no longer needed, because approved targets cover the action, one of its targets was
+        /// revoked, or its agent or user was erased.
         Closed = "closed",
+        /// The requester has cancelled the approval.
+        Cancelled = "cancelled",
+        /// The user allowed the action at the coding agent's own prompt, as reported by the hook.
+        Confirmed = "confirmed",
+        /// The user did not allow the action at the coding agent's own prompt, as reported by the hook.
+        Declined = "declined",
     }
 }
 
 impl ApprovalState {
-    /// Returns `true` if the approval is pending or approved, so that its state can still change.
+    /// Returns `true` if the approval is pending or approved, so that it may still allow its action.
     pub fn is_open(self) -> bool {
         matches!(self, Self::Pending | Self::Approved)
+    }
+}
+
+string_enum! {
+    // Audit records store the position of a variant, so add new ones at the end.
+    /// A transition of an approval. Most have the name of the [`ApprovalState`] that they lead to.
+    pub enum ApprovalEvent {
+        /// A decision created the approval.
+        Opened = "opened",
+        /// The last required person approved the action.
+        Approved = "approved",
+        /// An approver denied the action.
+        Denied = "denied",
+        /// The approval expired.
+        Expired = "expired",
+        /// A decision used the approval.
+        Used = "used",
+        /// The approval is no longer needed.
+        Closed = "closed",
+        /// The requester cancelled the approval.
+        Cancelled = "cancelled",
+        /// The user allowed the action at the coding agent's own prompt.
+        Confirmed = "confirmed",
+        /// The user did not allow the action at the coding agent's own prompt.
+        Declined = "declined",
+        /// A person approved the action, but further people must do so.
+        PartlyApproved = "partly-approved",
+        /// An unused answer was withdrawn.
+        Withdrawn = "withdrawn",
     }
 }
 

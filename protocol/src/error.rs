@@ -171,10 +171,10 @@ codes! {
     /// deciding it again.
     DenialRepeated = "denial-repeated", Refused, 429,
         "Stop repeating the denied action; wait for Retry-After, or ask an administrator to raise the limit.";
-    /// The request tries to deny an approved action, or to approve a denied action.
+    /// The approval's state does not permit the requested change.
     ApprovalConflict = "approval-conflict", Refused, 409,
-        "The first approval or denial is final; look up its record in the audit trail.";
-    /// The approval expired before anyone approved or denied it.
+        "Run `nethical approval show` to see the state and the answers of the approval.";
+    /// The approval expired before it was answered or used.
     ApprovalExpired = "approval-expired", Refused, 409,
         "Have the agent resubmit the action; to give approvers more time, set @approval_ttl on the rule.";
     /// Differentially private counts were requested, but the tenant has no privacy budget.

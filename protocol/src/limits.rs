@@ -200,6 +200,12 @@ pub const APPROVALS_PENDING_PER_USER_MAX: usize = 16;
 pub const APPROVALS_PER_USER_HOUR_MAX: usize = 64;
 /// Maximum number of approver groups in one rule, API key, grant or channel.
 pub const APPROVER_GROUPS_MAX: usize = 16;
+/// Maximum number of different people that one rule can require to approve an action.
+pub const MIN_APPROVERS_MAX: u8 = 5;
+/// Maximum number of denials that one approval stores. A further denial has no effect.
+pub const DENIALS_PER_APPROVAL_MAX: usize = 8;
+/// Time that remains for using an approval after its last answer, unless the approval's lifetime is shorter.
+pub const APPROVAL_USE_TTL_S_MAX: u32 = 3_600;
 /// Default lifetime of an approval.
 pub const APPROVAL_TTL_S_DEFAULT: u64 = 3_600;
 /// Maximum lifetime of an approval (30 days).

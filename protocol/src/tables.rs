@@ -168,7 +168,7 @@ tables! {
         effect: "the agent's new reservations are blocked with `reservations-full`",
         remedy: "settle or release each reservation when its call ends",
     }
-    /// The approvals of all agents, including those that finished in the last hour. Each takes about 900 B.
+    /// The approvals of all agents, including those that finished in the last hour. Each takes about 1.3 kB.
     Approvals = "approvals" {
         capacity: 65_536,
         unit: "approvals",

@@ -1,8 +1,7 @@
 //! Storage for approvals. Each approval is for one exact action.
 //!
-//! An approval is identified by the leaf index of the decision that escalated the action. A pending
-//! approval can be approved, be denied, be closed without an answer, or expire. Once approved, it
-//! is either used or expires. Every change of state happens at a defined position in the log.
+//! An approval is identified by the leaf index of the decision that escalated the action. Every change of
+//! its state happens at a defined position in the log, and follows the rules in [`lifecycle`].
 //!
 //! Finished approvals are retained for a while, so that an approver who answers too late is told
 //! why. Each [`Requester`] may have only a limited number of pending approvals, and may create
@@ -20,9 +19,12 @@ use nethical_protocol::sometimes;
 use nethical_protocol::tables::Table;
 
 use crate::agent::AgentKey;
-use crate::command::Requester;
+use crate::command::{ApproverV1, Requester};
 use crate::sessions::SessionKey;
 use crate::share::{Counts, FairMap, TenantOwned, TenantShares};
+use crate::subject::SubjectId;
+
+pub mod lifecycle;
 
 const SECOND_NS: u64 = 1_000_000_000;
 const HOUR_NS: u64 = 3_600 * SECOND_NS;
@@ -38,7 +40,7 @@ pub struct ApprovalKey {
 }
 
 /// A request for human review of an action, with its current state.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Approval {
     /// The agent whose action was escalated.
     pub agent: AgentKey,
@@ -48,8 +50,10 @@ pub struct Approval {
     pub session: KeyedId,
     /// Keyed id of the action's name.
     pub tool: KeyedId,
-    /// Keyed id of the person who answered, or [`KeyedId::NONE`].
-    pub approver: KeyedId,
+    /// See [`ApprovalTermsV1::owner`](crate::command::ApprovalTermsV1::owner).
+    pub owner: Option<KeyedId>,
+    /// See [`ApprovalTermsV1::people`](crate::command::ApprovalTermsV1::people).
+    pub people: [KeyedId; 2],
     /// Keyed digest of the exact action and of the rules and findings that escalated it.
     pub digest: KeyedId,
     /// Kind of the action.
@@ -62,18 +66,62 @@ pub struct Approval {
     pub at_ns: u64,
     /// Log time at which the approval expires, in nanoseconds (exclusive).
     pub until_ns: u64,
+    /// The value of `until_ns` when the approval was created.
+    pub first_until_ns: u64,
+    /// The least time that the last approving answer leaves for using the approval, in nanoseconds.
+    pub use_ttl_ns: u64,
     /// State of the approval.
     pub state: ApprovalState,
-    /// Index of the audit leaf that records the approver's answer, or 0 if there is no answer.
-    pub review_leaf_index: u64,
-    /// Leaf index of the record in which the approval was used, expired or was closed, or 0 if
-    /// none of these has happened.
-    pub close_leaf_index: u64,
+    /// See [`ApprovalTermsV1::required`](crate::command::ApprovalTermsV1::required).
+    pub required: Vec<u8>,
+    /// The answers that are in effect, oldest first, with at most one for each person.
+    pub answers: Vec<Answer>,
+    /// The person who caused the latest transition, if that was a withdrawal.
+    pub withdrawn_by: Option<KeyedId>,
+    /// Index of the audit leaf that records the latest transition. It is `None` from an erasure until the
+    /// next log entry, because the command that erases a person has only one leaf of its own.
+    pub last_leaf_index: Option<u64>,
+    /// Leaf index of the requester's earlier approval that did not cover this action.
+    pub previous: Option<u64>,
     /// Keyed id of the user, verified or not, for the audit record.
     pub named_user: KeyedId,
 }
 
+/// An approver's answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct Answer {
+    /// The approver.
+    pub approver: ApproverV1,
+    /// The requirements that the answer counts for, as a bit set. It is empty for a denial.
+    pub counts_for: u8,
+    /// Index of the audit leaf that records the answer.
+    pub leaf_index: u64,
+}
+
+impl Answer {
+    /// Returns `true` for an approval, and `false` for a denial.
+    pub fn approves(&self) -> bool {
+        self.counts_for != 0
+    }
+
+    /// Returns `true` if the answer was given with the credential, or a token of the issuer, that has this hash.
+    pub fn is_by(&self, author: KeyedId) -> bool {
+        author == self.approver.author.credential || author == self.approver.author.issuer
+    }
+}
+
 impl Approval {
+    /// Returns `true` if the approval's timer will add an audit leaf when it fires.
+    pub(crate) fn has_leaf_due(&self) -> bool {
+        self.state.is_open() || self.last_leaf_index.is_none()
+    }
+
+    /// Returns the agent and the people whose erasure closes the approval.
+    fn subjects(&self) -> impl Iterator<Item = SubjectId> {
+        let ids = self.people.into_iter().filter(|person| !person.is_none()).chain([self.agent.agent]);
+        ids.map(|subject| SubjectId { tenant: self.agent.tenant, subject })
+    }
+
     fn requester(&self) -> Requester {
         Requester::new(self.agent, self.session, self.user)
     }
@@ -107,6 +155,8 @@ pub struct Approvals {
     by_requester: OrdSet<(Requester, u64)>,
     /// The agent, digest and leaf index of each approval.
     by_digest: OrdSet<(AgentKey, KeyedId, u64)>,
+    /// Each approval under each of its [`Approval::subjects`].
+    by_subject: OrdSet<(SubjectId, ApprovalKey)>,
     by_agent: Counts<AgentKey>,
 }
 
@@ -115,7 +165,10 @@ impl Approvals {
     pub fn has_capacity(&self, requester: Requester, now_ns: u64) -> bool {
         let mut pending = 0;
         let mut recent = 0;
-        let counted = self.of_requester(requester).filter(|(_, approval)| approval.state != ApprovalState::Closed);
+        // A cancelled approval counts, because an agent could otherwise notify the approvers without limit.
+        let is_exempt =
+            |state| matches!(state, ApprovalState::Closed | ApprovalState::Confirmed | ApprovalState::Declined);
+        let counted = self.of_requester(requester).filter(|(_, approval)| !is_exempt(approval.state));
         for (_, approval) in counted {
             pending += usize::from(approval.state == ApprovalState::Pending);
             // This count is complete, because approvals are retained for more than an hour.
@@ -128,7 +181,7 @@ impl Approvals {
     }
 
     /// Iterates over a requester's approvals and their leaf indexes, newest first.
-    fn of_requester(&self, requester: Requester) -> impl Iterator<Item = (u64, &Approval)> {
+    pub(crate) fn of_requester(&self, requester: Requester) -> impl Iterator<Item = (u64, &Approval)> {
         let index_entries = self.by_requester.range((requester, 0)..=(requester, u64::MAX)).rev();
         index_entries.filter_map(|&(requester, leaf_index)| {
             Some((leaf_index, self.entries.get(&ApprovalKey { slot: requester.agent.slot, leaf_index })?))
@@ -172,31 +225,33 @@ impl Approvals {
         self.entries.iter()
     }
 
-    /// Adds an approval. Keys are never reused.
-    pub fn insert(&mut self, key: ApprovalKey, approval: Approval) {
-        if self.entries.insert(key, approval).is_none() {
-            self.by_requester.insert((approval.requester(), key.leaf_index));
-            self.by_digest.insert((approval.agent, approval.digest, key.leaf_index));
-            self.by_agent.add(approval.agent);
-        }
+    /// Returns the keys of the approvals of an agent or a person.
+    pub(crate) fn of_subject(&self, subject: SubjectId) -> Vec<ApprovalKey> {
+        let first = ApprovalKey { slot: Slot(0), leaf_index: 0 };
+        let last = ApprovalKey { slot: Slot(u16::MAX), leaf_index: u64::MAX };
+        self.by_subject.range((subject, first)..=(subject, last)).map(|(_, key)| *key).collect()
     }
 
-    /// Changes the state of an approval and returns the updated approval.
-    pub fn transition(&mut self, key: &ApprovalKey, state: ApprovalState, leaf_index: u64) -> Option<Approval> {
-        let approval = self.entries.get_mut(key)?;
-        approval.state = state;
-        match state {
-            ApprovalState::Approved | ApprovalState::Denied => approval.review_leaf_index = leaf_index,
-            _ => approval.close_leaf_index = leaf_index,
+    /// Adds an approval, or replaces it after a transition. Keys are never reused.
+    pub fn insert(&mut self, key: ApprovalKey, approval: Approval) {
+        if !self.entries.contains_key(&key) {
+            self.by_requester.insert((approval.requester(), key.leaf_index));
+            self.by_digest.insert((approval.agent, approval.digest, key.leaf_index));
+            self.by_subject.extend(approval.subjects().map(|subject| (subject, key)));
+            self.by_agent.add(approval.agent);
         }
-        Some(*approval)
+        self.entries.insert(key, approval);
     }
 
     /// Makes all pending and approved approvals expire no later than `until_ns`, and returns how
     /// many there are.
     pub(crate) fn expire_open_at(&mut self, until_ns: u64) -> usize {
-        let open = self.entries.values_mut().filter(|approval| approval.state.is_open());
-        open.map(|approval| approval.until_ns = approval.until_ns.min(until_ns)).count()
+        let mut open_count = 0;
+        for approval in self.entries.values_mut().filter(|approval| approval.has_leaf_due()) {
+            approval.until_ns = approval.until_ns.min(until_ns);
+            open_count += usize::from(approval.state.is_open());
+        }
+        open_count
     }
 
     /// Adjusts the approvals after log time has been set back to `now_ns`. Later timestamps are
@@ -204,23 +259,9 @@ impl Approvals {
     /// latest.
     pub(crate) fn rewind(&mut self, now_ns: u64) {
         for approval in self.entries.values_mut() {
-            let latest_expiry_ns = now_ns + u64::from(approval.state.is_open());
+            let latest_expiry_ns = now_ns + u64::from(approval.has_leaf_due());
             approval.at_ns = approval.at_ns.min(now_ns);
             approval.until_ns = approval.until_ns.min(latest_expiry_ns);
-        }
-    }
-
-    /// Records who approved or denied an approval.
-    pub(crate) fn set_approver(&mut self, key: &ApprovalKey, approver: KeyedId) {
-        if let Some(approval) = self.entries.get_mut(key) {
-            approval.approver = approver;
-        }
-    }
-
-    /// Sets the expiry time of an approval.
-    pub(crate) fn set_expiry(&mut self, key: &ApprovalKey, until_ns: u64) {
-        if let Some(approval) = self.entries.get_mut(key) {
-            approval.until_ns = until_ns;
         }
     }
 
@@ -229,6 +270,9 @@ impl Approvals {
         let Some(removed) = self.entries.remove(key) else { return };
         self.by_requester.remove(&(removed.requester(), key.leaf_index));
         self.by_digest.remove(&(removed.agent, removed.digest, key.leaf_index));
+        for subject in removed.subjects() {
+            self.by_subject.remove(&(subject, *key));
+        }
         self.by_agent.remove(&removed.agent);
     }
 }

@@ -105,7 +105,7 @@ pub enum HeaderV1 {
     SettleReservation(SettleV1),
     /// Records how many repeats of a denied request the leader has denied from its cache.
     RecordRepeats(RepeatedDenialsV1),
-    /// Approves, denies or closes a pending approval.
+    /// Answers, withdraws, cancels or closes an approval.
     DecideApproval(ApprovalDecisionV1),
     /// Erases the encryption key of an agent or person. This command punctures the key tree, so
     /// that the key can no longer be derived.
@@ -974,9 +974,8 @@ pub struct ApprovalInputV1 {
     /// Keyed digest of the exact action, by which the ledger finds its approval. [`KeyedId::NONE`]
     /// means that the action cannot be approved.
     pub digest: KeyedId,
-    /// Leaf index of the approval that the caller expects to apply. It is only compared with the
-    /// approval that the ledger finds. If the approval belongs to another partition, the value is
-    /// 0, which never matches.
+    /// Leaf index of the approval that the caller expects to apply. If that approval has ended, the
+    /// action is blocked instead of asking again. If it belongs to another partition, the value is 0.
     pub expected: Option<u64>,
     /// The causes of the escalation, if approved targets can lift it.
     pub targets: Option<Box<TargetsV1>>,
@@ -985,6 +984,34 @@ pub struct ApprovalInputV1 {
     pub approved_verdict: VerdictOrAllow,
     /// Lifetime of the approval if this decision creates one, in seconds of log time.
     pub ttl_s: u32,
+    /// The other properties of such an approval. It is `None` unless the policy escalated the action.
+    pub terms: Option<Box<ApprovalTermsV1>>,
+}
+
+/// Maximum length of [`ApprovalTermsV1::required`], so that a set of requirements fits in one byte.
+pub const REQUIREMENTS_MAX: usize = u8::BITS as usize;
+
+/// Who must approve an action, and to whom its approval belongs.
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct ApprovalTermsV1 {
+    /// For each of 1 to [`REQUIREMENTS_MAX`] requirements, the number of different people who must approve.
+    pub required: Vec<u8>,
+    /// Keyed id of the credential that requested the action, or `None` for the role `root`.
+    pub owner: Option<KeyedId>,
+    /// The people whose erasure closes the approval. See [`TargetsV1::people`].
+    pub people: [KeyedId; 2],
+}
+
+impl ApprovalTermsV1 {
+    /// Returns the terms of an action without an owner or a user, which any one approver may approve.
+    pub fn any_approver() -> Self {
+        Self { required: vec![1], owner: None, people: [KeyedId::NONE; 2] }
+    }
+
+    /// Returns `true` if there are not too many requirements, and each needs at least one person.
+    pub(crate) fn is_valid(&self) -> bool {
+        (1..=REQUIREMENTS_MAX).contains(&self.required.len()) && !self.required.contains(&0)
+    }
 }
 
 /// Some targets of one action (see [`crate::targets`]).
@@ -1065,24 +1092,64 @@ pub fn credential_hash(id: &str) -> KeyedId {
     KeyedId(std::array::from_fn(|index| digest[index]))
 }
 
-/// An approver's answer to a pending approval.
+/// The person who answers an approval request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct ApproverV1 {
+    /// Keyed id of the person's normalised name, so that their API key and their login count as one person.
+    pub person: KeyedId,
+    /// Keyed id of the name as it is recorded.
+    pub name: KeyedId,
+    /// The credential that the person used.
+    pub author: TargetAuthor,
+}
+
+/// A requested change of an approval. See [`crate::approval::lifecycle`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub enum ApprovalChangeV1 {
+    /// A person approves the action.
+    Approve {
+        /// The person.
+        approver: ApproverV1,
+        /// The requirements that the person may fulfil, as a bit set of positions in [`ApprovalTermsV1::required`].
+        eligible_for: u8,
+        /// Seconds of log time until the approval expires, if the person has chosen that.
+        ttl_s: Option<u32>,
+    },
+    /// A person denies the action.
+    Deny(ApproverV1),
+    /// A person withdraws their own answer, or else all approving answers.
+    Withdraw {
+        /// See [`ApproverV1::person`].
+        person: KeyedId,
+    },
+    /// Withdraws the approving answers of the credential or issuer with this [`credential_hash`].
+    WithdrawCredential(KeyedId),
+    /// The requester no longer needs the approval.
+    Cancel,
+    /// The user allowed the action at the coding agent's own prompt.
+    Confirm,
+    /// The user did not allow the action at the coding agent's own prompt.
+    Decline,
+    /// The approval has become obsolete.
+    Close {
+        /// Whether an approval that is approved but unused is closed too.
+        even_if_approved: bool,
+    },
+}
+
+/// Command to change an approval.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ApprovalDecisionV1 {
     /// Hash slot of the agent that requested the approval.
     pub slot: Slot,
     /// Leaf index of the decision that escalated the action.
     pub decision: u64,
-    /// `true` to approve the action, or `false` to deny it.
-    pub approves: bool,
-    /// Keyed id of the approver. If it is [`KeyedId::NONE`] and `approves` is `false`, the approval
-    /// is closed without an answer instead of being denied.
+    /// The change.
+    pub change: ApprovalChangeV1,
+    /// Keyed id of the person who requests the change, for the audit record, or [`KeyedId::NONE`].
     pub approver: KeyedId,
-    /// Whether closing also ends an approval that is approved but unused. Ignored for an
-    /// answer.
-    pub closes_approved: bool,
-    /// Seconds of log time until the approval expires, or 0 to keep its expiry time. Ignored for a
-    /// denial.
-    pub ttl_s: u32,
+    /// The digests of the action's targets. Withdrawing the approval revokes those that were approved from it.
+    pub targets: Vec<KeyedId>,
     /// SHA-256(salt ‖ plaintext body). The body contains the approver's name and reason.
     pub body_commitment: [u8; 32],
     /// Identifies the keys that encrypt the body, which are those of the escalated decision's agent

@@ -2,7 +2,7 @@
 //! Refusing a command is a normal outcome, not an error.
 
 use nethical_protocol::charge::ChargeEffect;
-use nethical_protocol::decision::{AgentStatus, ApprovalState, LimitMode, Verdict};
+use nethical_protocol::decision::{AgentStatus, ApprovalEvent, LimitMode, Verdict};
 use nethical_protocol::detector::DetectorFailure;
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, LimitNumber, Slot};
 
@@ -270,8 +270,9 @@ pub enum ReasonV1 {
     ApprovalPending(u64),
     /// An approver denied the action. The value is the leaf index of the denial.
     ApprovalDenied(u64),
-    /// The caller expected the approval with this leaf index, which does not apply to the action.
-    ApprovalMismatch(u64),
+    /// The caller expected the approval with this leaf index, which was used, cancelled or closed, or is
+    /// no longer stored.
+    ApprovalEnded(u64),
     /// Approved targets lifted the escalation.
     ApprovedTargets,
     /// This limit needs a new counter for the action, but the tenant has reached its maximum number
@@ -293,13 +294,15 @@ pub enum ReasonV1 {
     OffendersFull,
     /// This limit applies to the action, but cannot read the arguments that it counts.
     Uncountable(LimitNumber, ArgumentFault),
+    /// The caller expected the approval with this leaf index, which has expired.
+    ApprovalExpired(u64),
 }
 
-/// An approval that was answered or has expired.
+/// A transition of an approval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ApprovalResolvedV1 {
-    /// The new state: approved, denied, closed or expired.
-    pub state: ApprovalState,
+    /// The kind of transition.
+    pub event: ApprovalEvent,
     /// Audit leaf index of the decision that escalated the action.
     pub decision: u64,
     /// Hash slot of the agent.
@@ -312,7 +315,7 @@ pub struct ApprovalResolvedV1 {
     pub named_user: KeyedId,
     /// Keyed digest of the action.
     pub digest: KeyedId,
-    /// Keyed id of the approver, or [`KeyedId::NONE`] if the approval expired or was closed.
+    /// Keyed id of the approver, or [`KeyedId::NONE`] if no approver caused the transition.
     pub approver: KeyedId,
 }
 

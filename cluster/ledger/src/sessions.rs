@@ -298,10 +298,10 @@ impl SessionTable {
         self.order.capacity_bytes().max(self.bytes().saturating_sub(EXTRA_EVICTED_BYTES))
     }
 
-    /// Marks the flagged messages of the action with this digest as approved.
-    pub fn approve(&mut self, key: &SessionKey, action_digest: KeyedId) {
+    /// Marks the flagged messages of the action with this digest as approved, or removes that mark.
+    pub fn set_approved(&mut self, key: &SessionKey, action_digest: KeyedId, is_approved: bool) {
         if let Some(entry) = self.entries.get_mut(key).filter(|entry| entry.taint.awaits_approval(action_digest)) {
-            Arc::make_mut(&mut entry.taint).approve(action_digest);
+            Arc::make_mut(&mut entry.taint).set_approved(action_digest, is_approved);
         }
     }
 

@@ -226,7 +226,7 @@ impl Ledger {
                 .iter()
                 .map(|(key, reservation)| (key.leaf_index, reservation.clone()))
                 .collect(),
-            approvals: self.approvals.iter().map(|(key, approval)| (key.leaf_index, *approval)).collect(),
+            approvals: self.approvals.iter().map(|(key, approval)| (key.leaf_index, approval.clone())).collect(),
             releases: clone_entries(self.releases.iter()),
             quarantine: self.quarantine.iter().collect(),
             subjects: subjects::to_record(&self.subjects),

@@ -216,6 +216,15 @@ impl Targets {
         self.proposed.sweep(now_ns, count);
     }
 
+    /// Revokes those of the targets `ids` that were approved from the audit record `decision`.
+    pub(crate) fn revoke_approved_from(&mut self, ids: &[KeyedId], decision: RecordPosition, now_ns: u64) {
+        for id in ids {
+            if self.approved.get(*id, now_ns).is_some_and(|entry| entry.decision == decision) {
+                self.approved.remove(*id);
+            }
+        }
+    }
+
     /// Deletes the targets of an agent or person that is being erased.
     pub(crate) fn delete_subject(&mut self, tenant: KeyedId, subject: KeyedId) {
         self.approved.delete_subject(tenant, subject);

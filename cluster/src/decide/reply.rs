@@ -17,7 +17,7 @@ use nethical_ledger::outcome::{ReservationOutcomeV1, RiskTier};
 use nethical_policy::DecidingBundles;
 use nethical_protocol::action::price::{IN_FLIGHT, TOKENS};
 use nethical_protocol::action::{Action, ActionKind, money};
-use nethical_protocol::api::EventType;
+use nethical_protocol::api::{EventType, MissingApprovers};
 use nethical_protocol::control::{KeyPart, LimitKind, LimitSpec};
 use nethical_protocol::decision::dry_run::DryRunResult;
 use nethical_protocol::decision::{
@@ -193,7 +193,9 @@ enum Relevance {
 fn relevance(decision: &DecisionLeaf, kind: u8) -> Relevance {
     let is_blocked = decision.verdict == Verdict::Block as u8;
     match kind {
-        reason::APPROVAL_DENIED | reason::APPROVAL_MISMATCH | reason::APPROVALS_FULL if is_blocked => {
+        reason::APPROVAL_DENIED | reason::APPROVAL_ENDED | reason::APPROVAL_EXPIRED | reason::APPROVALS_FULL
+            if is_blocked =>
+        {
             Relevance::ApprovalRefused
         }
         reason::POLICY if decision.policy_verdict < decision.verdict => Relevance::Milder,
@@ -202,16 +204,19 @@ fn relevance(decision: &DecisionLeaf, kind: u8) -> Relevance {
     }
 }
 
-/// Returns a reason that lists the groups of people who may approve the action. Returns `None` if
-/// the action is not waiting for approval, or if its rules name no approver groups.
+/// Returns a reason that lists the people who must approve the action. Returns `None` if the action
+/// is not waiting for approval, or if any one approver is enough.
 fn approvers_reason(view: &ControlView, decision: &DecisionLeaf) -> Option<Reason> {
     decision.reason_value(reason::APPROVAL_OPENED).or(decision.reason_value(reason::APPROVAL_PENDING))?;
-    let rules = view.rules_of(decision).into_iter().filter(|rule| !rule.approvers.is_empty());
-    let groups = rules.map(|rule| rule.approvers.join(" or ")).unique().join(" and a member of ");
-    if groups.is_empty() {
+    let mut required = Vec::new();
+    for rule in view.rules_of(decision).iter().filter(|rule| rule.restricts_approvers()) {
+        let groups = rule.approvers.iter().map(ToString::to_string).collect();
+        required.push(MissingApprovers { rule: rule.id.to_string(), groups, count: rule.min_approvers }.to_string());
+    }
+    if required.is_empty() {
         return None;
     }
-    let detail = format!("the approver must be a member of {groups}");
+    let detail = format!("the action must be approved by {}", required.iter().unique().join(" and by "));
     Some(Reason { code: Reason::APPROVERS.to_owned(), detail })
 }
 
@@ -462,12 +467,11 @@ fn describe_reason(view: &ControlView, decision: &DecisionLeaf, kind: u8, number
         reason::APPROVED_TARGETS => (Reason::APPROVED_TARGET, "approved targets cover this action".to_owned()),
         reason::APPROVAL_PENDING => ("approval-pending", "the same action is already waiting for approval".to_owned()),
         reason::APPROVAL_DENIED => (Reason::APPROVAL_DENIED, "an approver denied this action".to_owned()),
-        reason::APPROVAL_MISMATCH => {
-            let detail = format!(
-                "the approval in the request (audit record {number}) has ended or is for another action; submit the \
-                 action without it"
-            );
-            ("approval-mismatch", detail)
+        reason::APPROVAL_EXPIRED => ("approval-expired", "the request for approval has expired".to_owned()),
+        reason::APPROVAL_ENDED => {
+            let detail = "the approval that this call waited for was already used, cancelled or closed, has expired \
+                          long ago, or belongs to another agent or user";
+            ("approval-ended", detail.to_owned())
         }
         other => ("other", format!("unrecognized reason type {other} with value {number}")),
     };

@@ -14,17 +14,22 @@ use crate::runtime::api::Handlers;
 use crate::runtime::rpc::rpcs;
 use crate::runtime::topology::TopologyWatch;
 use messages::{
-    ApprovalsRequestV1, ApprovalsResponseV1, AuthoredTargetsRequestV1, AuthoredTargetsResponseV1,
-    ChangeTargetsRequestV1, ChangeTargetsResponseV1, HookEventRequestV1, HookEventResponseV1, ResolveApprovalRequestV1,
-    ResolveApprovalResponseV1, TargetsRequestV1, TargetsResponseV1,
+    AnswerV1, ApprovalsRequestV1, ApprovalsResponseV1, AuthoredApprovalsRequestV1, AuthoredApprovalsResponseV1,
+    AuthoredTargetsRequestV1, AuthoredTargetsResponseV1, ChangeTargetsRequestV1, ChangeTargetsResponseV1,
+    HookEventRequestV1, HookEventResponseV1, ResolveApprovalRequestV1, ResolveApprovalResponseV1, TargetsRequestV1,
+    TargetsResponseV1,
 };
 
+pub(crate) mod authored;
+mod changes;
+mod eligibility;
 pub(crate) mod hook_history;
 mod leader;
 pub mod messages;
 mod review;
 pub mod targets;
 mod user_message;
+mod view;
 
 /// The service that lists, approves and denies approval requests.
 pub struct Approvals {
@@ -40,7 +45,7 @@ pub fn register(approvals: &Arc<Approvals>, handlers: &mut Handlers) {
     handlers
         .for_feature(approvals)
         .on(|approvals, _, ListApprovals { query }| review::list(approvals, query))
-        .on(|approvals, _, GetApproval { decision_id }| review::get(approvals, decision_id))
+        .on(|approvals, caller, GetApproval { decision_id }| Box::pin(review::show(approvals, caller, decision_id)))
         .on(|approvals, _, ListTargets { query }| targets::list(approvals, query))
         .on(|approvals, caller, ApproveTargets { decision_id, body }| {
             Box::pin(targets::always_allow(approvals, caller, decision_id, body))
@@ -54,19 +59,14 @@ pub fn register(approvals: &Arc<Approvals>, handlers: &mut Handlers) {
         .on(|approvals, caller, ApproveAction { decision_id, body }| {
             Box::pin(targets::approve_action(approvals, caller, decision_id, body))
         })
-        .on(|approvals, caller, DenyAction { decision_id: approval, body: DenyRequest { approver, reason } }| {
-            review::resolve(
-                approvals,
-                caller,
-                ResolveApprovalRequestV1 {
-                    approval,
-                    approves: false,
-                    approver,
-                    closes_approved: false,
-                    reason,
-                    ttl_s: 0,
-                },
-            )
+        .on(|approvals, caller, DenyAction { decision_id, body }| {
+            Box::pin(review::answer(approvals, caller, decision_id, AnswerV1::Deny, body))
+        })
+        .on(|approvals, caller, WithdrawAnswer { decision_id, body }| {
+            Box::pin(review::answer(approvals, caller, decision_id, AnswerV1::Withdraw, body))
+        })
+        .on(|approvals, caller, CancelApproval { decision_id, body }| {
+            Box::pin(review::cancel(approvals, caller, decision_id, body))
         });
 }
 
@@ -78,5 +78,6 @@ rpcs! {
     215: TargetsRequestV1 => TargetsResponseV1, data_scope |request| Partition(request.group);
     216: ChangeTargetsRequestV1 => ChangeTargetsResponseV1, data_scope |request| Partition(request.group);
     217: AuthoredTargetsRequestV1 => AuthoredTargetsResponseV1;
+    218: AuthoredApprovalsRequestV1 => AuthoredApprovalsResponseV1;
     70: HookEventRequestV1 => HookEventResponseV1, data_scope |request| Partition(request.group);
 }

@@ -5,8 +5,8 @@ use clap::{Args, Subcommand};
 use itertools::Itertools;
 
 use nethical_protocol::api::{
-    ApprovalQuery, ApprovalView, ApproveAction, ApproveRequest, ApproveTargetsRequest, DenyAction, DenyRequest,
-    GetApproval, ListApprovals,
+    AnswerRequest, ApprovalQuery, ApprovalView, ApproveAction, ApproveRequest, ApproveTargetsRequest, ChangedField,
+    DenyAction, GetApproval, ListApprovals, WithdrawAnswer,
 };
 use nethical_protocol::decision::ApprovalState;
 use nethical_protocol::ids::DecisionId;
@@ -20,6 +20,9 @@ use crate::time_args::{self, format_time};
 
 mod confirm;
 mod targets;
+
+/// Replaces a value whose audit record cannot be read.
+const ENCRYPTED: &str = "(encrypted)";
 
 /// List, approve and deny actions that require human approval.
 #[derive(Debug, Subcommand)]
@@ -42,34 +45,38 @@ pub enum ApprovalCommand {
     /// Approve an action that is waiting for human approval.
     #[command(after_help = "By default, the agent may run exactly this action once before the approval expires. To \
         do so, it must submit the same action again.\n\n\
-        If a user's action needs approval because of an address, such as a payee that the user did not write, the \
-        address also becomes an approved target for 90 days, for the same agent, user and tool. To prevent that, \
-        pass --once.\n\n\
+        If a rule requires several people, the request stays pending until all of them have approved.\n\n\
+        If a user's action needs approval because of an address, such as a payee that the user did not write, \
+        --remember makes the address an approved target for 90 days, for the same agent, user and tool.\n\n\
         With --always, all causes of the request become approved targets, such as reading one file. This also works \
         after the coding agent's own prompt has closed the request. To see the targets first, run `nethical approval \
         show`.\n\n\
-        Once a request is approved or denied, the answer cannot be changed. Repeating the command shows the recorded \
-        answer.\n\n\
+        Until the agent has used the approval, you can take it back with `nethical approval withdraw` or `deny`.\n\n\
         Examples:\n  nethical approval approve 3.1.42 --approver ann --reason 'agreed with the customer'\n  \
         nethical approval approve 3.1.42 --approver ann --always --ttl 7d")]
     Approve {
         #[command(flatten)]
         answer: AnswerArgs,
-        /// Time from now until the approval expires, such as 1h. If omitted, the approval request's
-        /// original expiry time applies. The maximum is 30d. With --always, this is the lifetime of
+        /// Time from now until the approval expires, such as 1h. If omitted, the request keeps its
+        /// expiry time, but leaves time to use it. The maximum is 30d. With --always, this is the lifetime of
         /// the targets: at most 90d, and by default 90d for addresses and otherwise 30d.
         #[arg(long, value_parser = time_args::seconds_in_range(1, TARGET_TTL_S_MAX))]
         ttl: Option<u64>,
         /// Stop asking when this agent uses the same files, hosts or tools in the same way.
         #[arg(long)]
         always: bool,
-        /// Approve only this action, and do not remember its addresses.
+        /// Also approve the action's addresses for later actions of the same user.
         #[arg(long, conflicts_with = "always")]
-        once: bool,
+        remember: bool,
     },
-    /// Deny an action that is waiting for human approval.
+    /// Deny an action that is waiting for approval, or that is approved but has not run.
     #[command(after_help = "Example:\n  nethical approval deny 3.1.42 --approver ann --reason 'unknown payee'")]
     Deny(AnswerArgs),
+    /// Withdraw an unused answer, so that the request is pending again.
+    #[command(after_help = "This removes your own approval or denial. If you have not answered, it removes the \
+        approvals of all other people. It fails if the agent has already used the approval.\n\n\
+        Example:\n  nethical approval withdraw 3.1.42 --approver ann --reason 'wrong order'")]
+    Withdraw(AnswerArgs),
     /// List approved targets: the addresses, files and tools that no longer need approval.
     #[command(after_help = "Exits with 10 if a partition did not respond.\n\n\
         Examples:\n  nethical approval targets --tenant bank --user ben\n  \
@@ -103,7 +110,8 @@ pub struct ListArgs {
     approver: Option<String>,
     /// List only approval requests in this state.
     #[arg(long, default_value = "pending", default_value_if("approver", ArgPredicate::IsPresent, "any"),
-        value_parser = ["pending", "approved", "denied", "expired", "used", "closed", "any"])]
+        value_parser = ["pending", "approved", "denied", "expired", "used", "closed", "cancelled", "confirmed", "declined",
+            "any"])]
     state: String,
     #[command(flatten)]
     page: PageArgs,
@@ -114,11 +122,11 @@ pub struct AnswerArgs {
     /// Id of the approval request, as shown by `nethical approval list`. It is also the id of the
     /// decision that required the approval.
     id: DecisionId,
-    /// Name of the person who approves or denies the action. It is stored encrypted in the audit
+    /// Name of the person who answers. It is stored encrypted in the audit
     /// trail.
     #[arg(long, env = "NETHICAL_APPROVER", value_name = "NAME", default_value = "", hide_default_value = true)]
     approver: String,
-    /// Reason for approving or denying the action. It is stored encrypted in the audit trail.
+    /// Reason for the answer. It is stored encrypted in the audit trail.
     #[arg(long, default_value = "")]
     reason: String,
     #[command(flatten)]
@@ -137,16 +145,23 @@ pub async fn run(command: ApprovalCommand, format: Format) -> anyhow::Result<()>
             let body = ApproveTargetsRequest { approver: args.approver, reason: args.reason, ttl_s: ttl.unwrap_or(0) };
             targets::always_allow(args.id, body, &args.endpoint, format).await
         }
-        ApprovalCommand::Approve { answer: args, ttl, always: false, once } => {
-            let body = ApproveRequest { approver: args.approver, reason: args.reason, ttl_s: ttl.unwrap_or(0), once };
+        ApprovalCommand::Approve { answer: args, ttl, always: false, remember } => {
+            let body =
+                ApproveRequest { approver: args.approver, reason: args.reason, ttl_s: ttl.unwrap_or(0), remember };
             let approve = ApproveAction { decision_id: args.id, body };
-            let answer = if once { Answer::ApproveOnce } else { Answer::Approve };
-            report_answer(&confirm::send(&args.endpoint, answer, args.id, approve).await?, "approved", format)
+            let answer = if remember { Answer::ApproveAndRemember } else { Answer::Approve };
+            report_answer(&confirm::send(&args.endpoint, answer, args.id, approve).await?, answer, format)
         }
         ApprovalCommand::Deny(args) => {
-            let body = DenyRequest { approver: args.approver, reason: args.reason };
+            let body = AnswerRequest { approver: args.approver, reason: args.reason };
             let deny = DenyAction { decision_id: args.id, body };
-            report_answer(&confirm::send(&args.endpoint, Answer::Deny, args.id, deny).await?, "denied", format)
+            report_answer(&confirm::send(&args.endpoint, Answer::Deny, args.id, deny).await?, Answer::Deny, format)
+        }
+        ApprovalCommand::Withdraw(args) => {
+            let body = AnswerRequest { approver: args.approver, reason: args.reason };
+            let withdraw = WithdrawAnswer { decision_id: args.id, body };
+            let view = confirm::send(&args.endpoint, Answer::Withdraw, args.id, withdraw).await?;
+            report_answer(&view, Answer::Withdraw, format)
         }
     }
 }
@@ -169,13 +184,6 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     let approval_list = fetch_across_homes(cursor, fetch_page).await?;
     let header = ["ID", "STATE", "TENANT", "AGENT", "ACTION", "EXPIRES", "REASON"];
     format.list(&approval_list, &header, approval_list.approvals.iter().map(approval_row), "no approvals found")?;
-    if format != Format::Json && approval_list.approvals.iter().any(remembers_addresses) {
-        let ids =
-            approval_list.approvals.iter().filter(|view| remembers_addresses(view)).map(|view| view.id).join(", ");
-        output::eprint_line(&format!(
-            "approving these requests also remembers their addresses, unless you pass --once: {ids}"
-        ));
-    }
     output::print_next_page_hint(approval_list.cursor.as_deref(), format);
     output::require_responses(
         "partitions",
@@ -185,13 +193,7 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     )
 }
 
-/// Returns `true` if approving the action would also approve addresses.
-fn remembers_addresses(view: &ApprovalView) -> bool {
-    view.state == ApprovalState::Pending && view.addresses_to_remember().next().is_some()
-}
-
 fn approval_row(view: &ApprovalView) -> [String; 7] {
-    const ENCRYPTED: &str = "(encrypted)";
     row![
         view.id,
         view.state.as_str(),
@@ -217,6 +219,9 @@ fn show(view: &ApprovalView, format: Format) -> anyhow::Result<()> {
         table.add_row(row![name, value]);
     }
 
+    if let Some(previous) = view.previous {
+        table.add_row(row!["changed since", format!("request {previous}: {}", describe_changes(&view.changes))]);
+    }
     if let Some(user) = &view.user {
         table.add_row(row!["user", user]);
     }
@@ -229,15 +234,21 @@ fn show(view: &ApprovalView, format: Format) -> anyhow::Result<()> {
     }
     table.add_row(row!["opened", format_time(view.opened_at_ns)]);
     table.add_row(row!["expires", expires]);
-    for (name, value) in [("approver", &view.approver), ("reason", &view.reason)] {
-        if let Some(value) = value {
-            table.add_row(row![name, value]);
-        }
+    for answer in &view.answers {
+        let approver = answer.approver.as_deref().unwrap_or(ENCRYPTED);
+        let text = match answer.reason.as_deref() {
+            None | Some("") => approver.to_owned(),
+            Some(reason) => format!("{approver}: {reason}"),
+        };
+        table.add_row(row![if answer.approves { "approved by" } else { "denied by" }, text]);
+    }
+    if !view.waiting_for.is_empty() {
+        table.add_row(row!["waiting for", view.waiting_for.iter().join(" and ")]);
     }
     if let Some(scope) = &view.scope {
-        if remembers_addresses(view) {
+        if view.state == ApprovalState::Pending && view.addresses_to_remember().next().is_some() {
             let addresses = targets::describe_targets(view.addresses_to_remember(), scope);
-            table.add_row(row!["approving remembers", format!("{addresses}, unless you pass --once")]);
+            table.add_row(row!["--remember covers", addresses]);
         }
         table.add_row(row!["--always covers", targets::describe_targets(&view.targets, scope)]);
     }
@@ -256,15 +267,43 @@ fn show(view: &ApprovalView, format: Format) -> anyhow::Result<()> {
     output::print_table(&table, "")
 }
 
-/// Prints the result of approving or denying an action. `outcome` is the word `approved` or
-/// `denied`.
-fn report_answer(view: &ApprovalView, outcome: &str, format: Format) -> anyhow::Result<()> {
+/// Describes how an action differs from that of an earlier request, as in `args.amount was 900, is 950`.
+fn describe_changes(changes: &[ChangedField]) -> String {
+    if changes.is_empty() {
+        return "a file, a script, an earlier result, a redacted value or the escalating rules".to_owned();
+    }
+    let describe = |ChangedField { field, before, after }: &ChangedField| {
+        format!("{field} was {}, is {}", before.as_deref().unwrap_or("absent"), after.as_deref().unwrap_or("absent"))
+    };
+    changes.iter().map(describe).join("; ")
+}
+
+/// Prints the result of `answer`, and the approval's state if that is not obvious from it.
+fn report_answer(view: &ApprovalView, answer: Answer, format: Format) -> anyhow::Result<()> {
     if format == Format::Json {
         return output::print_json(view);
     }
-    let record_note = view.decided_in.map_or(String::new(), |id| format!(", recorded as {id} in the audit trail"));
     let earlier = if view.replayed { " earlier" } else { "" };
-    let by = view.approver.as_deref().map_or(String::new(), |name| format!(" by {name}"));
-    output::print_line(&format!("{}: {outcome}{earlier}{by}{record_note}", view.id))?;
+    let mut line = format!("{}: ", view.id);
+    if answer == Answer::Withdraw {
+        line += &format!("withdrawn{earlier}");
+    } else {
+        line += if answer == Answer::Deny { "denied" } else { "approved" };
+        line += earlier;
+        let names = view.answers.iter().filter_map(|answer| answer.approver.as_deref()).join(" and ");
+        if !names.is_empty() {
+            line += &format!(" by {names}");
+        }
+        if let Some(record) = view.decided_in {
+            line += &format!(", recorded as {record} in the audit trail");
+        }
+    }
+
+    if !view.waiting_for.is_empty() {
+        line += &format!("; the request is pending, and waits for {}", view.waiting_for.iter().join(" and "));
+    } else if answer == Answer::Withdraw || !matches!(view.state, ApprovalState::Approved | ApprovalState::Denied) {
+        line += &format!("; the request is {}", view.state.as_str());
+    }
+    output::print_line(&line)?;
     view.remembered.iter().try_for_each(targets::print_approved)
 }

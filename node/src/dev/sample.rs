@@ -24,7 +24,7 @@ use nethical_client::Client;
 use nethical_protocol::action::Action;
 use nethical_protocol::action::price::{INPUT, OUTPUT};
 use nethical_protocol::api::{
-    ActivateQuery, AgentHoldRequest, ApprovalQuery, ChangePrices, DenyAction, DenyRequest, GetApproval, LimitRequest,
+    ActivateQuery, AgentHoldRequest, AnswerRequest, ApprovalQuery, ChangePrices, DenyAction, GetApproval, LimitRequest,
     ListApprovals, ListLimits, ListPrices, Operation, PriceChange, PutLimit, PutLimitQuery, PutPolicy, PutTenant,
     QuarantineAgent, TenantQuery,
 };
@@ -180,7 +180,7 @@ impl Sample {
         let state = Some(ApprovalState::Pending);
         let query = ApprovalQuery { tenant, state, ..ApprovalQuery::default() };
         for approval in self.call(ListApprovals { query }).await?.approvals {
-            let body = DenyRequest { approver: OPERATOR.to_owned(), reason: "the agent was restarted".to_owned() };
+            let body = AnswerRequest { approver: OPERATOR.to_owned(), reason: "the agent was restarted".to_owned() };
             self.call(DenyAction { decision_id: approval.id, body }).await;
         }
         Some(())

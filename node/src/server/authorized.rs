@@ -333,7 +333,7 @@ impl Authorized {
             self.action_of(id).await?;
         }
         self.state.submitted_weight.fetch_add(1, Ordering::Relaxed);
-        self.service.settle(id, outcome, self.caller.reservation_owner()).await
+        self.service.settle(id, outcome, self.caller.owner_identity()).await
     }
 }
 

@@ -210,27 +210,10 @@ pub(crate) fn decision(request_id: &str) -> Decision {
 
 fn approval(id: DecisionId, state: ApprovalState) -> ApprovalView {
     ApprovalView {
-        user: None,
-        user_message: None,
-        id,
-        state,
         tenant: Some("airline".into()),
         agent: Some("agent-1".into()),
         action: Some(Json::from_serializable(&json!({ "name": "pay", "resource": { "type": "bill", "id": "7" } }))),
-        summary: None,
-        source: None,
-        reasons: vec![],
-        opened_at_ns: 1,
-        expires_at_ns: 2,
-        decided_in: None,
-        decided_at_ns: None,
-        ended_in: None,
-        approver: None,
-        reason: None,
-        targets: vec![],
-        scope: None,
-        remembered: vec![],
-        replayed: false,
+        ..ApprovalView::new(id, state, 1, 2)
     }
 }
 

@@ -237,7 +237,7 @@ pub struct AuthoredItem {
     pub detail: String,
     /// Id of the credential that set the item.
     pub by: String,
-    /// The control revision that set the item, or 0 for approved targets.
+    /// The control revision that set the item, or 0 for approvals and approved targets.
     pub revision: ControlRevision,
     /// Whether the item gives access to the cluster or its data, or lets actions skip an approval.
     pub grants_access: bool,

@@ -53,8 +53,10 @@ string_enum! {
         Assert = "assert",
         /// Read the audit trail, agents, limits and holds.
         Read = "read",
-        /// List and show approvals, and log in to the console.
+        /// List approvals, see their actions, and log in to the console.
         Review = "review",
+        /// Show one approval. Without `review`, the caller sees only the state of its own requests.
+        Track = "track",
         /// Place and lift holds (kill switches).
         Hold = "hold",
         /// Approve or deny actions that require approval, and revoke approved targets.
@@ -72,16 +74,27 @@ string_enum! {
 /// The permissions of each role. A permission that is not listed is denied.
 pub const ROLE_PERMISSIONS: [(Role, &[Permission]); Role::ALL.len()] = [
     (Role::Public, &[]),
-    (Role::Agent, &[Permission::Decide]),
-    (Role::Gateway, &[Permission::Decide, Permission::Assert]),
-    (Role::Auditor, &[Permission::Read, Permission::Review]),
-    (Role::Approver, &[Permission::Review, Permission::Approve]),
-    (Role::Operator, &[Permission::Read, Permission::Review, Permission::Hold, Permission::Approve, Permission::Grant]),
+    (Role::Agent, &[Permission::Decide, Permission::Track]),
+    (Role::Gateway, &[Permission::Decide, Permission::Assert, Permission::Track]),
+    (Role::Auditor, &[Permission::Read, Permission::Review, Permission::Track]),
+    (Role::Approver, &[Permission::Review, Permission::Track, Permission::Approve]),
+    (
+        Role::Operator,
+        &[
+            Permission::Read,
+            Permission::Review,
+            Permission::Track,
+            Permission::Hold,
+            Permission::Approve,
+            Permission::Grant,
+        ],
+    ),
     (
         Role::TenantAdmin,
         &[
             Permission::Read,
             Permission::Review,
+            Permission::Track,
             Permission::Hold,
             Permission::Approve,
             Permission::Grant,
@@ -93,6 +106,7 @@ pub const ROLE_PERMISSIONS: [(Role, &[Permission]); Role::ALL.len()] = [
         &[
             Permission::Read,
             Permission::Review,
+            Permission::Track,
             Permission::Hold,
             Permission::Approve,
             Permission::Grant,
@@ -213,10 +227,10 @@ impl Caller {
         Self { credential, name, role: Role::Root, tenant, agents, groups, token, session, created_rev }
     }
 
-    /// Returns the identity under which the caller owns its reservations. It consists of the tenant,
-    /// the token issuer and the name, so it survives a key rotation. Returns `None` for
-    /// [`Role::Root`], which may settle any reservation.
-    pub fn reservation_owner(&self) -> Option<String> {
+    /// Returns the identity under which the caller owns its reservations and approval requests. It consists
+    /// of the tenant, the token issuer and the name, one per line, so it survives a key rotation. Returns
+    /// `None` for [`Role::Root`], which may settle any reservation and cancel any request.
+    pub fn owner_identity(&self) -> Option<String> {
         let tenant = self.tenant.as_deref().unwrap_or_default();
         let issuer = self.token.as_ref().map_or("", |token| token.issuer.as_str());
         (self.role != Role::Root).then(|| [tenant, issuer, self.name.as_str()].join("\n"))

@@ -13,7 +13,7 @@ use nethical_audit::leaf::{LeafEvent, LeafV1, reason};
 use nethical_cluster::control::state::view::ControlView;
 use nethical_protocol::api::EventType;
 use nethical_protocol::control::{KeyPart, LimitKind};
-use nethical_protocol::decision::ApprovalState;
+use nethical_protocol::decision::ApprovalEvent;
 use nethical_protocol::ids::{DecisionId, GroupId, LimitNumber, LogId};
 use nethical_protocol::topology::Topology;
 
@@ -73,7 +73,7 @@ fn event_type_of(leaf: &LeafV1) -> Option<EventType> {
         LeafEvent::Decision(decision) if decision.reason_value(reason::APPROVAL_OPENED).is_some() => {
             EventType::ApprovalOpened
         }
-        LeafEvent::ApprovalDecided(approval_leaf) if approval_leaf.state == ApprovalState::Expired as u8 => {
+        LeafEvent::ApprovalDecided(approval_leaf) if approval_leaf.event == ApprovalEvent::Expired as u8 => {
             EventType::ApprovalExpired
         }
         LeafEvent::ApprovalDecided(_) => EventType::ApprovalDecided,

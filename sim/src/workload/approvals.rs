@@ -147,7 +147,7 @@ impl Workload {
                                 .await
                         }
                         false => {
-                            service.execute(DenyAction { decision_id, body: DenyRequest { approver, reason } }).await
+                            service.execute(DenyAction { decision_id, body: AnswerRequest { approver, reason } }).await
                         }
                     }
                 }

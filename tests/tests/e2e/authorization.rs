@@ -189,6 +189,7 @@ pub fn body_of(method: &str, path: &str) -> Value {
         }
         "/v1/channels" => json!({ "tenant": TENANT, "name": "ops", "kind": "webhook", "url": "http://127.0.0.1:9/" }),
         "/v1/quarantine-rules" => json!({ "tenant": TENANT, "rules": [] }),
+        _ if path.starts_with("/v1/approvals") && path.ends_with("/cancel") => json!({}),
         _ if path.starts_with("/v1/approvals") => json!({ "approver": "ann" }),
         "/v1/stats" => json!({ "epsilon_micros": 500_000 }),
         "/v1/reports" => json!({ "tenant": TENANT, "from": "2026-01-01", "to": "2026-01-02" }),

@@ -314,9 +314,9 @@ pub mod reason {
     pub const APPROVAL_PENDING: u8 = 20;
     /// An approver denied the action. The value is the leaf index of the denial.
     pub const APPROVAL_DENIED: u8 = 21;
-    /// The caller expected an approval that does not apply to the action. The value is that
-    /// approval's leaf index.
-    pub const APPROVAL_MISMATCH: u8 = 22;
+    /// The caller expected an approval that was used, cancelled or closed, or is no longer stored. The
+    /// value is that approval's leaf index.
+    pub const APPROVAL_ENDED: u8 = 22;
     /// Approved targets lifted the escalation. The value is 0.
     pub const APPROVED_TARGETS: u8 = 23;
     /// This action placed an automatic hold on its user or session. The value is as for
@@ -329,6 +329,8 @@ pub mod reason {
     /// A limit cannot read the arguments that it counts. The lower 32 bits of the value are the limit's
     /// number, and the rest is an index into `ArgumentFault::ALL`.
     pub const UNCOUNTABLE: u8 = 28;
+    /// The caller expected an approval that has expired. The value is that approval's leaf index.
+    pub const APPROVAL_EXPIRED: u8 = 29;
 }
 
 /// The state of one limit, as recorded in a decision.
@@ -554,7 +556,7 @@ impl ReservationLeaf {
     }
 }
 
-/// The record of an approval's outcome.
+/// The record of an approval's transition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApprovalLeaf {
     /// The agent's hash slot.
@@ -565,11 +567,12 @@ pub struct ApprovalLeaf {
     pub agent: KeyedId,
     /// Leaf index of the `escalate` decision that created the approval.
     pub decision_leaf_index: u64,
-    /// The outcome: 1 approved, 2 denied, 3 expired or 5 closed.
-    pub state: u8,
+    /// The transition: 1 approved, 2 denied, 3 expired, 5 closed, 6 cancelled, 7 confirmed, 8 declined,
+    /// 9 partly approved or 10 withdrawn.
+    pub event: u8,
     /// Keyed digest of the action.
     pub digest: KeyedId,
-    /// Keyed id of the approver, or [`KeyedId::NONE`] if the approval expired.
+    /// Keyed id of the approver, or [`KeyedId::NONE`] if no approver caused the transition.
     pub approver: KeyedId,
     /// Keyed id of the decision's user, or [`KeyedId::NONE`].
     pub user: KeyedId,

@@ -72,12 +72,12 @@ pub struct RevealBodyV1 {
     pub credential: String,
 }
 
-/// An approver's answer to an approval request, with the approver's name and reason.
+/// A change of an approval or of approved targets, with the name and reason of the person who made it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ApprovalBodyV1 {
-    /// `true` if the request or the targets were approved, `false` if they were denied or revoked.
+    /// `true` if the person approved the request or the targets, and `false` for any other change.
     pub approves: bool,
-    /// The person who approved or denied the request.
+    /// The person who made the change. It is empty if Nethical made it.
     pub approver: String,
     /// The reason that the approver gave.
     pub reason: String,
@@ -103,9 +103,12 @@ pub struct PolicyAttributesV1 {
     /// Keyed id of the user of an escalated action, who may not approve it. The stored name cannot be
     /// compared, because it may be redacted.
     pub requested_for: KeyedId,
+    /// Keyed id of the name of the credential that requested an escalated action. That person does not count
+    /// among the `approvers`.
+    pub requested_by: KeyedId,
     /// Digest of the user or customer to whom the targets of an escalated action belong.
     pub target_owner: KeyedId,
-    /// The groups that must approve an escalated action. The approval may outlive its bundles.
+    /// The people who must approve an escalated action. If it is empty, any one approver is enough.
     pub approvers: Vec<RequiredApproversV1>,
     /// The time in the tenant's time zone.
     pub time: LocalTime,
@@ -282,12 +285,14 @@ impl BodyV1 {
     }
 }
 
-/// The groups in one rule's `@approvers`. The approver must belong to at least one of them.
+/// The people whom one rule requires to approve an action.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct RequiredApproversV1 {
     /// Id of the rule.
     pub rule: String,
-    /// Names of the groups.
+    /// Number of different people.
+    pub count: u8,
+    /// Each person must belong to one of these groups, if there are any.
     pub groups: Vec<String>,
     /// Those of `groups` that the cluster's bundle names in any rule.
     pub cluster_groups: Vec<String>,
@@ -297,11 +302,11 @@ impl RequiredApproversV1 {
     /// Returns the requirements of the rules with these hashes.
     pub fn for_rules(bundles: &DecidingBundles, rules: &[[u8; 8]]) -> Vec<Self> {
         let mut required = Vec::new();
-        for rule in rules.iter().filter_map(|rule| bundles.describe(*rule)).filter(|rule| !rule.approvers.is_empty()) {
+        for rule in rules.iter().filter_map(|rule| bundles.describe(*rule)).filter(|rule| rule.restricts_approvers()) {
             let groups: Vec<String> = rule.approvers.iter().map(ToString::to_string).collect();
             let cluster_groups =
                 groups.iter().filter(|group| bundles.cluster.has_approver_group(group)).cloned().collect();
-            required.push(Self { rule: rule.id.to_string(), groups, cluster_groups });
+            required.push(Self { rule: rule.id.to_string(), count: rule.min_approvers, groups, cluster_groups });
         }
         required
     }
@@ -383,6 +388,7 @@ mod tests {
         let targets = TargetsV1 { ids: vec![KeyedId([5; 16])], people: [KeyedId([6; 16]); 2] };
         let attributes = PolicyAttributesV1 {
             requested_for: KeyedId::NONE,
+            requested_by: KeyedId::NONE,
             target_owner: KeyedId::NONE,
             approvers: Vec::new(),
             status,

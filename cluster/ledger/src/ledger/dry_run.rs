@@ -11,7 +11,7 @@ use nethical_protocol::ids::{ControlRevision, KeyedId, Slot};
 use super::{ActivePolicy, Ledger};
 use crate::agent::AgentEntry;
 use crate::agent::risk::RiskProfile;
-use crate::command::{ActorKeys, ApprovalInputV1, DecideV1, EvaluationV1, RequestKey};
+use crate::command::{ActorKeys, ApprovalInputV1, ApprovalTermsV1, DecideV1, EvaluationV1, RequestKey};
 use crate::outcome::DecidedV1;
 
 /// Log time of the action. The value is arbitrary, as long as nothing in the temporary ledger
@@ -71,7 +71,11 @@ pub fn minimal_decide(
         body_commitment: [0; 32],
         region_in_cluster: KeyedId::NONE,
         detector_failure: None,
-        review: ApprovalInputV1 { digest: DUMMY_ID, ..ApprovalInputV1::default() },
+        review: ApprovalInputV1 {
+            digest: DUMMY_ID,
+            terms: Some(Box::new(ApprovalTermsV1::any_approver())),
+            ..ApprovalInputV1::default()
+        },
         is_critical: false,
         has_requested_lease: false,
         is_observed: false,

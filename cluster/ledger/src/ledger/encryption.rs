@@ -106,10 +106,12 @@ impl Ledger {
         sometimes!(is_erased, "a subject's key was erased");
     }
 
-    /// Deletes the keyed hashes that were derived from the actions of an erased agent or person.
+    /// Deletes the keyed hashes that were derived from the actions of an erased agent or person, and closes
+    /// their approvals.
     pub(super) fn delete_subject_state(&mut self, tenant: KeyedId, subject: KeyedId) {
         self.sessions.delete_agent(tenant, subject);
         self.targets.delete_subject(tenant, subject);
+        self.close_approvals_of(SubjectId { tenant, subject });
     }
 
     /// Completes pending erasures of data subjects. If no audit body was ever encrypted with a

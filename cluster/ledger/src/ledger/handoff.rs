@@ -69,7 +69,7 @@ impl Ledger {
     /// ascending order.
     pub fn movable_slots(&self, offered: &[Slot]) -> Vec<Slot> {
         let mut movable: BTreeSet<Slot> = offered.iter().copied().filter(|slot| self.owns(*slot)).collect();
-        let open = self.approvals.iter().filter(|(_, approval)| approval.state.is_open()).map(|(key, _)| key.slot);
+        let open = self.approvals.iter().filter(|(_, approval)| approval.has_leaf_due()).map(|(key, _)| key.slot);
         let live = self.reservations.iter().filter(|(_, reservation)| !reservation.is_overdue).map(|(key, _)| key.slot);
         for slot in live.chain(open) {
             movable.remove(&slot);

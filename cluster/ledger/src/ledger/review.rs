@@ -10,27 +10,28 @@
 //!   are not used up. A denial or an approval of the exact action takes precedence.
 //! - An approval overrides only the escalation by policy. If another check denies the action, the
 //!   approval remains unused.
-//! - A caller may state which approval it expects. This can only block the action.
-//! - A denial counts once as a violation, however often the agent retries the action. It does
+//! - A caller may state which approval it has waited for. If that approval has ended, the action is
+//!   blocked, so that the caller gets a final answer instead of another request.
+//! - A denial counts as one violation, however often the agent retries the action. It does
 //!   not count if only business rules escalated the action.
-//! - A pending approval may be closed without being approved or denied. It then does not count
-//!   towards the requester's maximum number of approvals. An approved one is closed only on request,
-//!   when its targets are always allowed or revoked.
-//! - Only the first answer (approve or deny) takes effect. Repeating that answer yields a
-//!   duplicate, and the opposite answer yields a conflict. Both outcomes refer to the audit leaf of
-//!   the first answer.
+//!
+//! [`crate::approval::lifecycle`] defines the transitions. This module applies their side effects.
 
-use nethical_protocol::decision::{ApprovalState, Verdict};
-use nethical_protocol::ids::KeyedId;
-use nethical_protocol::limits::{APPROVAL_RETENTION_S, APPROVAL_TTL_S_MAX};
+use nethical_protocol::decision::{ApprovalEvent, ApprovalState, Verdict};
+use nethical_protocol::ids::{GroupId, KeyedId};
+use nethical_protocol::limits::APPROVAL_USE_TTL_S_MAX;
 use nethical_protocol::sometimes;
 
 use super::expire::Timer;
 use super::quarantine::Profiles;
 use super::{ExpiredItem, ExpiredKindV1, Ledger};
+use crate::approval::lifecycle::{Input, Rejection};
 use crate::approval::{Approval, ApprovalKey};
-use crate::command::{ApprovalDecisionV1, DecideV1, EvaluationV1, Requester, VerdictOrAllow};
+use crate::command::{
+    ApprovalChangeV1, ApprovalDecisionV1, DecideV1, EvaluationV1, RecordPosition, Requester, VerdictOrAllow,
+};
 use crate::outcome::{ApprovalResolvedV1, OutcomeV1, ReasonV1};
+use crate::subject::SubjectId;
 
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -51,8 +52,10 @@ pub(super) enum Review {
     Pending(ApprovalKey),
     /// An approver denied an identical action, in the audit leaf with this index.
     Denied(u64),
-    /// The caller expects the approval with this leaf index, which does not apply.
-    Mismatch(u64),
+    /// The caller expects the approval with this leaf index, which has expired.
+    Expired(u64),
+    /// The caller expects the approval with this leaf index, which has ended otherwise or is not stored.
+    Ended(u64),
 }
 
 impl Review {
@@ -66,7 +69,8 @@ impl Review {
             Self::ApprovedTargets => (decide.review.approved_verdict.0, Some(ReasonV1::ApprovedTargets)),
             Self::Pending(key) => (Verdict::Escalate, Some(ReasonV1::ApprovalPending(key.leaf_index))),
             Self::Denied(review_leaf_index) => (Verdict::Block, Some(ReasonV1::ApprovalDenied(review_leaf_index))),
-            Self::Mismatch(expected) => (Verdict::Block, Some(ReasonV1::ApprovalMismatch(expected))),
+            Self::Expired(expected) => (Verdict::Block, Some(ReasonV1::ApprovalExpired(expected))),
+            Self::Ended(expected) => (Verdict::Block, Some(ReasonV1::ApprovalEnded(expected))),
         }
     }
 
@@ -76,7 +80,7 @@ impl Review {
         match self {
             Self::Open(_) | Self::Pending(_) => verdict == Verdict::Escalate,
             Self::Approved(_) | Self::ApprovedTargets => verdict.is_allowed(),
-            Self::NotNeeded | Self::Full | Self::Denied(_) | Self::Mismatch(_) => true,
+            Self::NotNeeded | Self::Full | Self::Denied(_) | Self::Expired(_) | Self::Ended(_) => true,
         }
     }
 }
@@ -84,12 +88,12 @@ impl Review {
 impl Ledger {
     /// Returns the approval with this key.
     pub fn approval(&self, key: &ApprovalKey) -> Option<Approval> {
-        self.approvals.get(key).copied()
+        self.approvals.get(key).cloned()
     }
 
     /// Iterates over all stored approvals, ordered by hash slot and audit leaf index.
-    pub fn approvals(&self) -> impl Iterator<Item = (ApprovalKey, Approval)> + '_ {
-        self.approvals.iter().map(|(key, approval)| (*key, *approval))
+    pub fn approvals(&self) -> impl Iterator<Item = (ApprovalKey, &Approval)> {
+        self.approvals.iter().map(|(key, approval)| (*key, approval))
     }
 
     /// Checks whether an escalated action has a valid approval or needs a new one. Does not modify
@@ -98,19 +102,63 @@ impl Ledger {
         if decide.evaluation.verdict.0 != Verdict::Escalate {
             return Review::NotNeeded;
         }
-        match (self.find_approval(decide, now_ns), decide.review.expected) {
-            // A denial applies whichever approval the caller expects.
-            (Some(denied @ Review::Denied(_)), _) => denied,
-            (Some(existing @ (Review::Approved(key) | Review::Pending(key))), Some(expected))
-                if key.leaf_index == expected =>
-            {
-                existing
-            }
-            (_, Some(expected)) => Review::Mismatch(expected),
-            (Some(existing), None) => existing,
-            (None, None) if decide.is_observed => Review::NotNeeded,
-            (None, None) => self.review_new_request(decide, now_ns),
+        let existing = self.find_approval(decide, now_ns);
+        if let Some(expected) = decide.review.expected
+            && let Some(final_answer) = self.final_answer(decide, expected, existing)
+        {
+            return final_answer;
         }
+        match existing {
+            Some(existing) => existing,
+            None if decide.is_observed => Review::NotNeeded,
+            None => self.review_new_request(decide, now_ns),
+        }
+    }
+
+    /// Returns why an action is blocked if the approval `expected`, for which its caller has waited, is no
+    /// longer open. `existing` is what applies to the action otherwise.
+    fn final_answer(&self, decide: &DecideV1, expected: u64, existing: Option<Review>) -> Option<Review> {
+        match existing {
+            Some(Review::Denied(_)) => return existing,
+            // The caller may not have stored the id of the request that replaced the expected one.
+            Some(Review::Pending(key) | Review::Approved(key))
+                if self.approvals.get(&key).is_some_and(|approval| approval.previous == Some(expected)) =>
+            {
+                return None;
+            }
+            _ => {}
+        }
+
+        let Some(approval) = self.expected_approval(decide) else { return Some(Review::Ended(expected)) };
+        match approval.state {
+            ApprovalState::Pending | ApprovalState::Approved => None,
+            ApprovalState::Closed | ApprovalState::Expired if existing == Some(Review::ApprovedTargets) => None,
+            ApprovalState::Expired => Some(Review::Expired(expected)),
+            _ => Some(approval.denial().map_or(Review::Ended(expected), |denial| Review::Denied(denial.leaf_index))),
+        }
+    }
+
+    /// Returns the approval that the caller expects, unless it belongs to another agent or user.
+    fn expected_approval(&self, decide: &DecideV1) -> Option<&Approval> {
+        let key = ApprovalKey { slot: decide.actor.slot, leaf_index: decide.review.expected? };
+        self.approvals
+            .get(&key)
+            .filter(|approval| approval.agent == decide.actor && approval.named_user == decide.named_user)
+    }
+
+    /// Returns the approval that a new request is compared with: the one that the caller expects, or else the
+    /// newest unused one for the same session and tool.
+    fn previous_approval(&self, decide: &DecideV1) -> Option<u64> {
+        if decide.review.expected.is_some() {
+            return decide.review.expected;
+        }
+        for (leaf_index, approval) in self.approvals.of_requester(decide.requester()) {
+            let is_same_caller = approval.session == decide.session && approval.named_user == decide.named_user;
+            if approval.state == ApprovalState::Approved && is_same_caller && approval.tool == decide.tool {
+                return Some(leaf_index);
+            }
+        }
+        None
     }
 
     /// Returns what applies to an escalated action, in this order of precedence: a denial, an
@@ -122,7 +170,9 @@ impl Ledger {
             "an action matched a used approval"
         );
         let exact = newest.and_then(|(key, approval)| match approval.state {
-            ApprovalState::Denied if now_ns < approval.until_ns => Some(Review::Denied(approval.review_leaf_index)),
+            ApprovalState::Denied if now_ns < approval.until_ns => {
+                approval.denial().map(|denial| Review::Denied(denial.leaf_index))
+            }
             ApprovalState::Pending => Some(Review::Pending(key)),
             ApprovalState::Approved => Some(Review::Approved(key)),
             _ => None,
@@ -138,7 +188,8 @@ impl Ledger {
     /// Returns the expiry time of a new approval as [`Review::Open`], or [`Review::Full`] if there
     /// is no room for one or the action cannot be approved.
     fn review_new_request(&self, decide: &DecideV1, now_ns: u64) -> Review {
-        if decide.review.digest.is_none() || !self.approvals.has_capacity(decide.requester(), now_ns) {
+        let has_terms = decide.review.terms.as_ref().is_some_and(|terms| terms.is_valid());
+        if decide.review.digest.is_none() || !has_terms || !self.approvals.has_capacity(decide.requester(), now_ns) {
             sometimes!(true, "an agent requested too many approvals");
             return Review::Full;
         }
@@ -149,100 +200,110 @@ impl Ledger {
     /// Creates or consumes the approval for a decision. This must run before the decision's audit
     /// leaf is added, because a new approval is identified by the index of that leaf.
     pub(super) fn apply_review(&mut self, decide: &DecideV1, review: Review, verdict: Verdict) {
-        let at_ns = self.now_ns;
-        let leaf_index = self.next_leaf;
         match review {
-            Review::Open(until_ns) if verdict == Verdict::Escalate => {
-                let key = ApprovalKey { slot: decide.actor.slot, leaf_index };
-                let opened = Approval {
-                    agent: decide.actor,
-                    user: decide.user,
-                    session: decide.session,
-                    tool: decide.tool,
-                    approver: KeyedId::NONE,
-                    digest: decide.review.digest,
-                    kind: decide.kind,
-                    by_business_rule: decide.evaluation.by_business_rule,
-                    is_self_reported: decide.is_self_reported,
-                    at_ns,
-                    until_ns,
-                    state: ApprovalState::Pending,
-                    review_leaf_index: 0,
-                    close_leaf_index: 0,
-                    named_user: decide.named_user,
-                };
-                self.set_timer(until_ns, Timer::Approval(key));
-                self.approvals.insert(key, opened);
-            }
+            Review::Open(until_ns) if verdict == Verdict::Escalate => self.open_approval(decide, until_ns),
             Review::Approved(key) if verdict.is_allowed() => {
                 sometimes!(true, "an approval was used");
-                self.approvals.transition(&key, ApprovalState::Used, leaf_index);
-                self.shorten_ttl_if_finished(key);
+                if let Some(mut approval) = self.approval(&key)
+                    && approval.transition(Input::Use, self.now_ns, self.next_leaf).is_ok()
+                {
+                    self.store_approval(key, approval);
+                }
             }
             _ => {}
         }
     }
 
-    /// Applies an approver's answer to an approval.
-    pub(super) fn decide_approval(&mut self, response: &ApprovalDecisionV1) -> OutcomeV1 {
-        let key = ApprovalKey { slot: response.slot, leaf_index: response.decision };
-        let Some(approval) = self.approvals.get(&key).copied() else { return OutcomeV1::NoApproval };
-        let state = if response.approves {
-            ApprovalState::Approved
-        } else if response.approver.is_none() {
-            ApprovalState::Closed
-        } else {
-            ApprovalState::Denied
+    fn open_approval(&mut self, decide: &DecideV1, until_ns: u64) {
+        let Some(terms) = &decide.review.terms else { return };
+        let key = ApprovalKey { slot: decide.actor.slot, leaf_index: self.next_leaf };
+        let opened = Approval {
+            agent: decide.actor,
+            user: decide.user,
+            session: decide.session,
+            tool: decide.tool,
+            owner: terms.owner,
+            people: terms.people,
+            digest: decide.review.digest,
+            kind: decide.kind,
+            by_business_rule: decide.evaluation.by_business_rule,
+            is_self_reported: decide.is_self_reported,
+            at_ns: self.now_ns,
+            until_ns,
+            first_until_ns: until_ns,
+            use_ttl_ns: u64::from(decide.review.ttl_s.clamp(1, APPROVAL_USE_TTL_S_MAX)) * SECOND_NS,
+            state: ApprovalState::Pending,
+            required: terms.required.clone(),
+            answers: Vec::new(),
+            withdrawn_by: None,
+            last_leaf_index: Some(key.leaf_index),
+            previous: self.previous_approval(decide),
+            named_user: decide.named_user,
         };
-
-        let closes_approved = state == ApprovalState::Closed && response.closes_approved;
-        let takes_effect =
-            approval.state == ApprovalState::Pending || (approval.state == ApprovalState::Approved && closes_approved);
-        if takes_effect {
-            if let Err(stale) = self.use_keys(&approval.agent, response.encryption.as_ref()) {
-                return OutcomeV1::Stale(stale);
-            }
-            let leaf_index = self.next_leaf;
-            if response.approves {
-                self.set_approval_ttl(key, &approval, response.ttl_s);
-                self.sessions.approve(&approval.session_key(), approval.digest);
-            }
-            if state == ApprovalState::Denied && !approval.by_business_rule {
-                self.count_denial(&approval);
-            }
-            if state != ApprovalState::Closed {
-                self.approvals.set_approver(&key, response.approver);
-            }
-            let Some(updated) = self.approvals.transition(&key, state, leaf_index) else {
-                return OutcomeV1::NoApproval;
-            };
-            self.shorten_ttl_if_finished(key);
-            return OutcomeV1::Reviewed(resolution_of(&key, &updated, response.approver));
-        }
-
-        // The first answer is not stored, but the state reveals it. `Denied` is a final state, so
-        // an answered approval in any other state must have been approved.
-        let was_answered = approval.review_leaf_index != 0;
-        let was_approved = approval.state != ApprovalState::Denied;
-        let is_same_answer = was_answered && was_approved == response.approves;
-        let leaf_index = if was_answered { approval.review_leaf_index } else { approval.close_leaf_index };
-        let group = None;
-        if is_same_answer {
-            OutcomeV1::Duplicate { leaf_index, group }
-        } else {
-            OutcomeV1::Conflict { leaf_index, group }
-        }
+        self.store_approval(key, opened);
     }
 
-    /// Shortens the lifetime of a used or closed approval, which could otherwise occupy the table for
-    /// weeks. A denial keeps its lifetime, because it blocks the action until then.
-    fn shorten_ttl_if_finished(&mut self, key: ApprovalKey) {
-        let Some(approval) = self.approval(&key) else { return };
-        let until_ns = self.now_ns.saturating_add(APPROVAL_RETENTION_S * SECOND_NS);
-        if matches!(approval.state, ApprovalState::Used | ApprovalState::Closed) && until_ns < approval.until_ns {
-            self.approvals.set_expiry(&key, until_ns);
-            self.cancel_timer(approval.until_ns, Timer::Approval(key));
-            self.set_timer(until_ns, Timer::Approval(key));
+    /// Stores an approval that has not reached its expiry time, and moves its timer to that time.
+    fn store_approval(&mut self, key: ApprovalKey, approval: Approval) {
+        if let Some(old_until_ns) = self.approvals.get(&key).map(|old| old.until_ns) {
+            self.cancel_timer(old_until_ns, Timer::Approval(key));
+        }
+        self.set_timer(approval.until_ns, Timer::Approval(key));
+        self.approvals.insert(key, approval);
+    }
+
+    /// Applies a requested change to an approval.
+    pub(super) fn decide_approval(&mut self, command: &ApprovalDecisionV1) -> OutcomeV1 {
+        let key = ApprovalKey { slot: command.slot, leaf_index: command.decision };
+        let Some(mut approval) = self.approval(&key) else { return OutcomeV1::NoApproval };
+        let old_state = approval.state;
+        let event = match approval.transition(Input::Change(command.change), self.now_ns, self.next_leaf) {
+            Ok(event) => event,
+            Err(rejection) => {
+                let leaf_index = approval.last_leaf_index.unwrap_or(key.leaf_index);
+                return match rejection {
+                    Rejection::Repeated => OutcomeV1::Duplicate { leaf_index, group: None },
+                    Rejection::Invalid => OutcomeV1::Conflict { leaf_index, group: None },
+                };
+            }
+        };
+        // A denied approval stays behind when its agent moves, and must not be reopened here.
+        if !self.owns(key.slot) {
+            return OutcomeV1::NoApproval;
+        }
+        if let Err(stale) = self.use_keys(&approval.agent, command.encryption.as_ref()) {
+            return OutcomeV1::Stale(stale);
+        }
+
+        if (old_state == ApprovalState::Approved) != (approval.state == ApprovalState::Approved) {
+            self.sessions.set_approved(&approval.session_key(), approval.digest, event == ApprovalEvent::Approved);
+        }
+        if event == ApprovalEvent::Denied && old_state != ApprovalState::Denied && !approval.by_business_rule {
+            self.count_denial(&approval);
+        }
+        if matches!(event, ApprovalEvent::Denied | ApprovalEvent::Withdrawn) && old_state == ApprovalState::Approved {
+            sometimes!(true, "an unused approval was withdrawn or denied");
+            // An address that was remembered from the approval would still allow the action.
+            let decision = RecordPosition { group: GroupId(self.group), leaf_index: key.leaf_index };
+            self.targets.revoke_approved_from(&command.targets, decision, self.now_ns);
+        }
+        let resolution = resolution_of(&key, &approval, event, command.approver);
+        self.store_approval(key, approval);
+        OutcomeV1::Reviewed(resolution)
+    }
+
+    /// Closes the open approvals of an erased agent or person. Their timers add the audit leaves, as soon as
+    /// log time advances.
+    pub(super) fn close_approvals_of(&mut self, subject: SubjectId) {
+        let close = Input::Change(ApprovalChangeV1::Close { even_if_approved: true });
+        for key in self.approvals.of_subject(subject) {
+            if let Some(mut approval) = self.approval(&key)
+                && approval.transition(close, self.now_ns, self.next_leaf).is_ok()
+            {
+                approval.last_leaf_index = None;
+                approval.until_ns = self.now_ns.saturating_add(1);
+                self.store_approval(key, approval);
+            }
         }
     }
 
@@ -264,38 +325,35 @@ impl Ledger {
         }
     }
 
-    /// Makes an approval expire in `ttl_s` seconds, unless that is 0.
-    fn set_approval_ttl(&mut self, key: ApprovalKey, approval: &Approval, ttl_s: u32) {
-        let ttl_ns = u64::from(ttl_s).min(APPROVAL_TTL_S_MAX).saturating_mul(SECOND_NS);
-        let until_ns = if ttl_ns == 0 { approval.until_ns } else { self.now_ns.saturating_add(ttl_ns) };
-        self.approvals.set_expiry(&key, until_ns);
-        self.cancel_timer(approval.until_ns, Timer::Approval(key));
-        self.set_timer(until_ns, Timer::Approval(key));
-    }
-
     /// Handles an approval's timer: the first firing expires the approval, and the second deletes
     /// it. When a command advances log time past the timer, this runs before the command itself. It
     /// adds an audit leaf if the approval's state changes.
     pub(super) fn expire_approval(&mut self, key: ApprovalKey, due_ns: u64) {
-        let Some(approval) = self.approvals.get(&key).copied() else { return };
+        let Some(mut approval) = self.approval(&key) else { return };
         if due_ns > approval.until_ns {
             return self.approvals.remove(&key);
         }
         self.set_timer(approval.due_ns(due_ns), Timer::Approval(key));
-        if approval.state.is_open() {
+
+        let leaf_index = self.next_leaf;
+        let event = if approval.last_leaf_index.is_none() {
+            approval.last_leaf_index = Some(leaf_index);
+            ApprovalEvent::Closed
+        } else {
+            let Ok(event) = approval.transition(Input::Expire, due_ns, leaf_index) else { return };
             sometimes!(true, "an approval expired");
-            let leaf_index = self.next_leaf;
-            self.next_leaf += 1;
-            let Some(updated) = self.approvals.transition(&key, ApprovalState::Expired, leaf_index) else { return };
-            let kind = ExpiredKindV1::Approval(resolution_of(&key, &updated, KeyedId::NONE));
-            self.expired_items.push(ExpiredItem { leaf_index, kind });
-        }
+            event
+        };
+        self.next_leaf += 1;
+        let kind = ExpiredKindV1::Approval(resolution_of(&key, &approval, event, KeyedId::NONE));
+        self.expired_items.push(ExpiredItem { leaf_index, kind });
+        self.approvals.insert(key, approval);
     }
 }
 
-fn resolution_of(key: &ApprovalKey, updated: &Approval, approver: KeyedId) -> ApprovalResolvedV1 {
+fn resolution_of(key: &ApprovalKey, updated: &Approval, event: ApprovalEvent, approver: KeyedId) -> ApprovalResolvedV1 {
     ApprovalResolvedV1 {
-        state: updated.state,
+        event,
         decision: key.leaf_index,
         slot: key.slot,
         tenant: updated.agent.tenant,

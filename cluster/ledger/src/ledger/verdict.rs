@@ -362,7 +362,9 @@ fn is_always_enforced(reason: ReasonV1, decide: &DecideV1, review: Review, canno
         | ReasonV1::AutomaticHold(_)
         | ReasonV1::OffenderHold => true,
         ReasonV1::Policy(_) if decide.evaluation.only_logs => true,
-        ReasonV1::Policy(_) => matches!(review, Review::Pending(_) | Review::Denied(_) | Review::Mismatch(_)),
+        ReasonV1::Policy(_) => {
+            matches!(review, Review::Pending(_) | Review::Denied(_) | Review::Ended(_) | Review::Expired(_))
+        }
         ReasonV1::ReservationsFull => cannot_reserve,
         _ => false,
     }

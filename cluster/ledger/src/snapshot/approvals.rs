@@ -7,10 +7,14 @@ use nethical_protocol::limits::{HOLD_APPROVER_NAMES_MAX, HOLD_APPROVERS_MAX};
 use super::{SnapshotError, invalid_contents};
 use crate::agent::release_hold::ReleaseApprovals;
 use crate::approval::Approval;
+use crate::command::REQUIREMENTS_MAX;
 
 pub(super) fn check_approval(approval: &Approval) -> Result<(), SnapshotError> {
     if approval.until_ns <= approval.at_ns {
         return Err(invalid_contents("an approval expires before it was created"));
+    }
+    if !(1..=REQUIREMENTS_MAX).contains(&approval.required.len()) {
+        return Err(invalid_contents("an approval has no requirements, or too many"));
     }
     Ok(())
 }

@@ -80,8 +80,10 @@ pub struct SessionTaint {
     overflow_filters: [Vec<u64>; 2],
     files: Vec<TrackedFile>,
     /// The digests of flagged messages. Each has the digest of the action whose approval it awaits,
-    /// or [`KeyedId::NONE`] if it was allowed or approved.
+    /// or [`KeyedId::NONE`] if it was allowed.
     flagged_messages: Vec<(u64, KeyedId)>,
+    /// The action digests in `flagged_messages` whose approval is granted.
+    approved_actions: Vec<KeyedId>,
     task: Option<Vec<String>>,
     results: Vec<RetainedResultV1>,
     /// The origins of the marks in the Bloom filters.
@@ -276,7 +278,8 @@ impl SessionTaint {
 
     /// Returns `true` if the flagged message with this digest was allowed or approved.
     pub fn is_message_cleared(&self, message: u64) -> bool {
-        self.flagged_messages.contains(&(message, KeyedId::NONE))
+        let is_cleared = |awaited: &KeyedId| awaited.is_none() || self.approved_actions.contains(awaited);
+        self.flagged_messages.iter().any(|(flagged, awaited)| *flagged == message && is_cleared(awaited))
     }
 
     /// Records the verdict on the flagged messages of a model call. If the call was escalated,
@@ -299,10 +302,16 @@ impl SessionTaint {
         self.flagged_messages.iter().any(|(_, awaited)| *awaited == action_digest)
     }
 
-    /// Records that the action with this digest was approved.
-    pub(crate) fn approve(&mut self, action_digest: KeyedId) {
-        for (_, awaited) in self.flagged_messages.iter_mut().filter(|(_, awaited)| *awaited == action_digest) {
-            *awaited = KeyedId::NONE;
+    /// Records that the action with this digest was approved, or that its approval no longer applies.
+    pub(crate) fn set_approved(&mut self, action_digest: KeyedId, is_approved: bool) {
+        let flagged = &self.flagged_messages;
+        let is_awaited = |digest: &KeyedId| flagged.iter().any(|(_, awaited)| awaited == digest);
+        self.approved_actions.retain(|digest| *digest != action_digest && is_awaited(digest));
+        if is_approved {
+            self.approved_actions.push(action_digest);
+        } else {
+            // An evaluation that relied on the approval must become stale.
+            self.version = self.version.wrapping_add(1);
         }
     }
 

@@ -2,9 +2,9 @@
 //! its own log entry.
 
 use nethical_ledger::command::{
-    ActorKeys, ApplyControlV1, ApprovalDecisionV1, ApprovalInputV1, ChangeTargetsV1, CommandV1, CostV1, DecideV1,
-    EntryV1, EvaluationV1, HeaderV1, HoldCommandV1, RecordPosition, RequestKey, TargetAuthor, TargetChangeV1,
-    TargetsV1,
+    ActorKeys, ApplyControlV1, ApprovalChangeV1, ApprovalDecisionV1, ApprovalInputV1, ApprovalTermsV1, ApproverV1,
+    ChangeTargetsV1, CommandV1, CostV1, DecideV1, EntryV1, EvaluationV1, HeaderV1, HoldCommandV1, RecordPosition,
+    RequestKey, TargetAuthor, TargetChangeV1, TargetsV1,
 };
 use nethical_ledger::ledger::{Applied, Ledger};
 use nethical_ledger::outcome::{DecidedV1, OutcomeV1};
@@ -117,7 +117,12 @@ impl Bench {
             body_commitment: [0; 32],
             region_in_cluster: KeyedId::NONE,
             detector_failure: None,
-            review: ApprovalInputV1 { digest: id("the action"), ttl_s: 3_600, ..ApprovalInputV1::default() },
+            review: ApprovalInputV1 {
+                digest: id("the action"),
+                ttl_s: 3_600,
+                terms: Some(Box::new(ApprovalTermsV1::any_approver())),
+                ..ApprovalInputV1::default()
+            },
             is_critical: false,
             has_requested_lease: false,
             named_user: KeyedId::NONE,
@@ -136,16 +141,21 @@ impl Bench {
     }
 
     /// Builds an approver's answer to an approval of tenant `t`.
-    pub fn review(&self, decision: u64, approves: bool, approver: &str) -> ApprovalDecisionV1 {
-        let slot = actor("t", "a").slot;
-        let approver = id(approver);
+    pub fn review(&self, decision: u64, approves: bool, name: &str) -> ApprovalDecisionV1 {
+        let approver = approver(name);
+        let approve = ApprovalChangeV1::Approve { approver, eligible_for: 1, ttl_s: None };
+        let change = if approves { approve } else { ApprovalChangeV1::Deny(approver) };
+        ApprovalDecisionV1 { approver: approver.name, ..self.change_approval(decision, change) }
+    }
+
+    /// Builds a command that changes an approval of tenant `t`.
+    pub fn change_approval(&self, decision: u64, change: ApprovalChangeV1) -> ApprovalDecisionV1 {
         ApprovalDecisionV1 {
-            slot,
+            slot: actor("t", "a").slot,
             decision,
-            approves,
-            approver,
-            closes_approved: false,
-            ttl_s: 0,
+            change,
+            approver: KeyedId::NONE,
+            targets: Vec::new(),
             body_commitment: [0; 32],
             encryption: None,
         }
@@ -230,4 +240,9 @@ pub fn duration(ns: u64) -> String {
         _ if ns.is_multiple_of(1_000_000) => format!("{}ms", ns / 1_000_000),
         _ => format!("{ns}ns"),
     }
+}
+
+/// Returns an approver whose credential has the same name.
+pub fn approver(name: &str) -> ApproverV1 {
+    ApproverV1 { person: id(name), name: id(name), author: TargetAuthor::from_credential(name) }
 }

@@ -410,7 +410,7 @@ impl Script {
     }
 
     fn approvals(&self) -> String {
-        let show = |(key, known): (ApprovalKey, Approval)| {
+        let show = |(key, known): (ApprovalKey, &Approval)| {
             let until = duration(known.until_ns.saturating_sub(START_NS));
             format!("approval {}: {} until {until}\n", key.leaf_index, known.state.as_str())
         };

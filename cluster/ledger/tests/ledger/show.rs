@@ -142,7 +142,7 @@ pub fn show_what(what: &ExpiredKindV1) -> String {
 }
 
 pub fn reviewed(reviewed: &ApprovalResolvedV1) -> String {
-    format!("approval {} {}\n", reviewed.decision, reviewed.state.as_str())
+    format!("approval {} {}\n", reviewed.decision, reviewed.event.as_str())
 }
 
 fn reason(reason: &ReasonV1) -> String {
@@ -166,7 +166,8 @@ fn reason(reason: &ReasonV1) -> String {
         ReasonV1::ApprovalPending(leaf_index) => format!("approval {leaf_index} pending"),
         ReasonV1::ApprovalDenied(leaf_index) => format!("denied in leaf {leaf_index}"),
         ReasonV1::ApprovedTargets => "approved targets".to_owned(),
-        ReasonV1::ApprovalMismatch(leaf_index) => format!("approval {leaf_index} does not apply"),
+        ReasonV1::ApprovalEnded(leaf_index) => format!("approval {leaf_index} has ended"),
+        ReasonV1::ApprovalExpired(leaf_index) => format!("approval {leaf_index} has expired"),
         ReasonV1::RiskTier(tier) => format!("risk {}", tier.as_str()),
         ReasonV1::DetectorFailed(cause) => format!("detector {}", cause.as_str()),
         ReasonV1::Repetition(calls) => format!("the same {calls} times"),

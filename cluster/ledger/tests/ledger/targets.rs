@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use nethical_ledger::command::{ApprovalDecisionV1, DecideV1, HeaderV1, TransferV1, VerdictOrAllow};
+use nethical_ledger::command::{ApprovalChangeV1, DecideV1, HeaderV1, TransferV1, VerdictOrAllow};
 use nethical_ledger::ledger::reconcile_slots;
 use nethical_ledger::outcome::OutcomeV1;
 use nethical_protocol::control::ControlUpdate;
 use nethical_protocol::decision::Verdict;
-use nethical_protocol::ids::{GroupId, KeyedId};
+use nethical_protocol::ids::GroupId;
 use nethical_protocol::limits::{SLOTS, TARGETS_PER_ACTION_MAX};
 
 use crate::bench::{Bench, change_targets, id, targets};
@@ -113,8 +113,7 @@ fn an_answered_approval_is_closed_only_on_request_and_a_denial_never() {
         let approval = bench.ledger.leaf_count();
         bench.decide(payment(&bench, "landlord"));
         bench.apply(HeaderV1::DecideApproval(bench.review(approval, approves, "ann")));
-        let close =
-            ApprovalDecisionV1 { approver: KeyedId::NONE, closes_approved, ..bench.review(approval, false, "ann") };
+        let close = bench.change_approval(approval, ApprovalChangeV1::Close { even_if_approved: closes_approved });
         bench.apply(HeaderV1::DecideApproval(close));
         assert_eq!(bench.decide(payment(&bench, "landlord")).verdict, verdict, "{approves} {closes_approved}");
     }

@@ -17,7 +17,7 @@ use nethical_ledger::outcome::ReservationOutcomeV1;
 use nethical_protocol::action::{Action, money};
 use nethical_protocol::api::{ActionSummary, EntryDetails, TaintSource};
 use nethical_protocol::control::HoldScope;
-use nethical_protocol::decision::{AgentStatus, ApprovalState};
+use nethical_protocol::decision::{AgentStatus, ApprovalEvent};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LimitNumber, LogId};
 use nethical_protocol::limits::PAGE_CONTENT_BYTES_MAX;
@@ -349,7 +349,7 @@ fn amounts_of(event: &LeafEvent) -> Amounts {
 fn outcome_of(event: &LeafEvent) -> Option<&'static str> {
     Some(match event {
         LeafEvent::ReservationClosed(closed) => ReservationOutcomeV1::ALL.get(usize::from(closed.outcome))?.as_str(),
-        LeafEvent::ApprovalDecided(decided) => ApprovalState::ALL.get(usize::from(decided.state))?.as_str(),
+        LeafEvent::ApprovalDecided(decided) => ApprovalEvent::ALL.get(usize::from(decided.event))?.as_str(),
         LeafEvent::HoldPlaced(hold) | LeafEvent::HoldLifted(hold) => {
             AgentStatus::ALL.get(usize::from(hold.status))?.as_str()
         }

@@ -16,8 +16,8 @@ use nethical_analysis::detect::external::ExternalScan;
 use nethical_analysis::detect::{DETECTORS_VERSION, Detectors};
 use nethical_audit_store::body::{AnalysisAttributesV1, BodyV1, PolicyAttributesV1, RequiredApproversV1};
 use nethical_ledger::command::{
-    ActorKeys, ApprovalInputV1, BillingV1, CommandV1, CostV1, DecideV1, EvaluationV1, HeaderV1, LimitArgumentsV1,
-    Requester, VerdictOrAllow,
+    ActorKeys, ApprovalInputV1, ApprovalTermsV1, BillingV1, CommandV1, CostV1, DecideV1, EvaluationV1, HeaderV1,
+    LimitArgumentsV1, Requester, VerdictOrAllow,
 };
 use nethical_ledger::hold::region_id;
 use nethical_ledger::ledger::ActivePolicy;
@@ -225,6 +225,9 @@ impl CommandBuilder {
             attributes.target_owner = targets::owner_digest(tenant, action, person.as_deref());
             attributes.approvers = RequiredApproversV1::for_rules(&bundles, &evaluated.evaluation.rules);
             attributes.requested_for = tenant.requester_id(&action.user);
+            attributes.requested_by = tenant.requester_id(action.owner.rsplit('\n').next().unwrap_or_default());
+            approval_input.terms =
+                Some(Box::new(approval_terms(tenant, action, person.as_deref(), &attributes.approvers)));
         }
 
         let describe_matches = |evaluation: &EvaluationV1| {
@@ -553,6 +556,19 @@ fn active_bundles(
 
 fn not_ready(detail: &str) -> Problem {
     Problem::new(Code::NotReady, detail).retry_after_ms(200)
+}
+
+/// Returns who must approve an escalated action, and to whom its approval belongs. `person` is the action's
+/// data subject.
+fn approval_terms(
+    tenant: &Tenant,
+    action: &Action,
+    person: Option<&str>,
+    approvers: &[RequiredApproversV1],
+) -> ApprovalTermsV1 {
+    let required = if approvers.is_empty() { vec![1] } else { approvers.iter().map(|rule| rule.count).collect() };
+    let owner = if action.owner.is_empty() { None } else { Some(tenant.keys.keyed_id("owner", &action.owner)) };
+    ApprovalTermsV1 { required, owner, people: targets::people_of(tenant, action, person) }
 }
 
 /// Returns the audit log index of the approval that the caller expects, if any. An approval from

@@ -18,8 +18,13 @@ use crate::decide::actor::pseudonym;
 
 /// Returns an action's targets as the ledger identifies them. `person` is the action's data subject.
 pub fn keyed_targets(tenant: &Tenant, action: &Action, person: Option<&str>, targets: &[Target]) -> TargetsV1 {
-    let people = [person.unwrap_or_default(), &action.user].map(|name| pseudonym::keyed_id(tenant, "person", name));
+    let people = people_of(tenant, action, person);
     TargetsV1 { ids: digests(tenant, action, owner_digest(tenant, action, person), targets), people }
+}
+
+/// Returns the keyed ids under which an action's data subject `person` and its user are erased.
+pub fn people_of(tenant: &Tenant, action: &Action, person: Option<&str>) -> [KeyedId; 2] {
+    [person.unwrap_or_default(), &action.user].map(|name| pseudonym::keyed_id(tenant, "person", name))
 }
 
 /// Returns a digest of the owner of an action's targets: its user as the action spells it, or else the

@@ -223,7 +223,8 @@ fn encode_reason(reason: &ReasonV1) -> (u8, u64) {
         ReasonV1::ApprovalPending(leaf_index) => (reason::APPROVAL_PENDING, *leaf_index),
         ReasonV1::ApprovalDenied(leaf_index) => (reason::APPROVAL_DENIED, *leaf_index),
         ReasonV1::ApprovedTargets => (reason::APPROVED_TARGETS, 0),
-        ReasonV1::ApprovalMismatch(leaf_index) => (reason::APPROVAL_MISMATCH, *leaf_index),
+        ReasonV1::ApprovalEnded(leaf_index) => (reason::APPROVAL_ENDED, *leaf_index),
+        ReasonV1::ApprovalExpired(leaf_index) => (reason::APPROVAL_EXPIRED, *leaf_index),
         ReasonV1::AutomaticHold(rule) => (reason::AUTOMATIC_HOLD, rule.0),
         ReasonV1::OffenderHoldPlaced(rule) => (reason::OFFENDER_HOLD_PLACED, rule.map_or(0, |rule| rule.0)),
         ReasonV1::OffenderHold => (reason::OFFENDER_HOLD, 0),
@@ -333,7 +334,7 @@ fn approval_event(resolved: &ApprovalResolvedV1) -> LeafEvent {
         agent: resolved.agent,
         user: resolved.named_user,
         decision_leaf_index: resolved.decision,
-        state: resolved.state as u8,
+        event: resolved.event as u8,
         digest: resolved.digest,
         approver: resolved.approver,
     })

@@ -1,7 +1,7 @@
 //! Keeps a history of the tool calls that coding agent hooks have submitted for a decision.
 //!
-//! The history has two uses. It finds pending approvals that are obsolete, because the tool has
-//! already run or the user has entered a new prompt. It also detects that a tool ran without a
+//! The history has two uses. It shows how the user answered the agent's own prompt: the tool has
+//! run, or the user has entered a new prompt without a result of the tool before it. It also detects that a tool ran without a
 //! decision, which raises an alarm.
 //!
 //! The leader of the agent's partition keeps the history in memory, so the events of a session may
@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
+use nethical_ledger::command::ApprovalChangeV1;
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{DecisionId, NodeId};
 
@@ -30,6 +31,8 @@ use crate::runtime::api::HookEvent;
 const ENTRIES_MAX: usize = 4_096;
 /// Timeout for reporting an event to the leader. It is short, because the agent is waiting.
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// The change for an approval that is obsolete, but whose user's answer is not known.
+const CLOSE: ApprovalChangeV1 = ApprovalChangeV1::Close { even_if_approved: false };
 
 /// Reports an event to the leader of the agent's partition, and closes the approvals that it makes
 /// obsolete. Returns `true` if the event shows that a tool ran without a decision.
@@ -50,11 +53,18 @@ pub async fn report(
     let request = HookEventRequestV1 { group, tenant: tenant.id, session, event };
     let (obsolete, ran_without_decision) = call_leader(&approvals.replicas, group, &request, TIMEOUT).await?;
 
-    // A failure to close an approval is harmless. An approval that was already approved or denied
-    // is left unchanged, and a pending approval that cannot be closed now will expire.
-    let reason = "the agent's hook reported that the agent's user has already handled this approval request";
-    let closing: Vec<_> = obsolete.into_iter().map(|id| review::close(approvals, id, reason, false)).collect();
-    for problem in join_all(closing).await.into_iter().filter_map(Result::err) {
+    // A failure is harmless, because an approval that cannot be ended now will expire.
+    let ending = obsolete.into_iter().map(|(id, change)| {
+        let reason = match change {
+            ApprovalChangeV1::Confirm => "the hook reported that the tool ran after the agent had asked its user",
+            ApprovalChangeV1::Decline => {
+                "the hook reported a new prompt, but no result of the tool, after the agent had asked its user"
+            }
+            _ => "the hook reported that the agent has moved on",
+        };
+        review::end(approvals, id, change, reason)
+    });
+    for problem in join_all(ending).await.into_iter().filter_map(Result::err) {
         tracing::debug!(%problem, "failed to close an approval request that is no longer needed");
     }
     Ok(ran_without_decision)
@@ -96,7 +106,7 @@ pub struct HookHistory {
 impl HookHistory {
     /// Records an event. Returns the approvals that are now obsolete, and whether it is certain
     /// that a tool ran without a decision.
-    fn record(&mut self, tenant: u64, session: u64, event: &HookEvent) -> (Vec<DecisionId>, bool) {
+    fn record(&mut self, tenant: u64, session: u64, event: &HookEvent) -> (Vec<(DecisionId, ApprovalChangeV1)>, bool) {
         match event {
             HookEvent::ToolCallRequested { call, pending, prompts_user } => {
                 self.push(Entry {
@@ -110,7 +120,15 @@ impl HookHistory {
             }
             HookEvent::PromptSubmitted => {
                 self.push(Entry { tenant, session, call: None, pending_approval: None, prompts_user: false });
-                (self.take_pending(|entry| entry.session == session && entry.prompts_user), false)
+                let no_id = Some(hash_of(""));
+                let change_for = |entry: &Entry| {
+                    if entry.session != session || !entry.prompts_user {
+                        return None;
+                    }
+                    // The result of a call without an id cannot be recognised, so the user's answer is unknown.
+                    Some(if entry.call == no_id { CLOSE } else { ApprovalChangeV1::Decline })
+                };
+                (self.take_pending(change_for), false)
             }
             HookEvent::ToolCallFinished { call } => {
                 let call = Some(hash_of(call));
@@ -118,7 +136,13 @@ impl HookHistory {
                 // first, so that is ruled out if the history still contains a prompt from the call's
                 // session.
                 let ran_without_decision = !self.contains(session, call) && self.contains(session, None);
-                (self.take_pending(|entry| entry.session == session && entry.call == call), ran_without_decision)
+                let change_for = |entry: &Entry| {
+                    if entry.session != session || entry.call != call {
+                        return None;
+                    }
+                    Some(if entry.prompts_user { ApprovalChangeV1::Confirm } else { CLOSE })
+                };
+                (self.take_pending(change_for), ran_without_decision)
             }
         }
     }
@@ -127,14 +151,22 @@ impl HookHistory {
         self.entries.iter().rev().any(|entry| entry.session == session && entry.call == call)
     }
 
-    /// Removes the pending approvals from the obsolete entries, and returns them without duplicates.
-    fn take_pending(&mut self, is_obsolete: impl Fn(&Entry) -> bool) -> Vec<DecisionId> {
-        let obsolete = self.entries.iter_mut().filter(|entry| is_obsolete(entry));
-        let mut ids: Vec<DecisionId> = obsolete.filter_map(|entry| entry.pending_approval.take()).collect();
+    /// Removes the pending approvals from the entries for which `change_for` returns a change, and returns them
+    /// with that change.
+    fn take_pending(
+        &mut self,
+        change_for: impl Fn(&Entry) -> Option<ApprovalChangeV1>,
+    ) -> Vec<(DecisionId, ApprovalChangeV1)> {
         // Identical calls share an approval.
-        ids.sort_unstable_by_key(|id| id.leaf_index);
-        ids.dedup();
-        ids
+        let mut changes = BTreeMap::new();
+        for entry in &mut self.entries {
+            if let Some(change) = change_for(entry)
+                && let Some(id) = entry.pending_approval.take()
+            {
+                changes.insert(id, change);
+            }
+        }
+        changes.into_iter().collect()
     }
 
     /// Appends an entry. If the history is full, evicts the oldest entry of the busiest tenant.
@@ -182,12 +214,27 @@ mod tests {
     }
 
     #[test]
-    fn an_approval_shown_at_the_terminal_is_closed_once_by_the_result_or_the_next_prompt() {
-        for next in [ran("a"), HookEvent::PromptSubmitted] {
+    fn an_approval_shown_at_the_terminal_is_confirmed_by_the_result_or_declined_by_the_next_prompt() {
+        for (next, change) in
+            [(ran("a"), ApprovalChangeV1::Confirm), (HookEvent::PromptSubmitted, ApprovalChangeV1::Decline)]
+        {
             let mut history = waiting(true);
-            assert_eq!(history.record(BANK, 1, &next), (vec![ID], false));
+            assert_eq!(history.record(BANK, 1, &next), (vec![(ID, change)], false));
             assert_eq!(history.record(BANK, 1, &next), (vec![], false));
         }
+    }
+
+    #[test]
+    fn no_answer_is_recorded_if_the_user_was_not_asked_or_the_call_has_no_id() {
+        assert_eq!(waiting(false).record(BANK, 1, &ran("a")).0, [(ID, CLOSE)]);
+
+        let mut history = HookHistory::default();
+        history.record(
+            BANK,
+            1,
+            &HookEvent::ToolCallRequested { call: String::new(), pending: Some(ID), prompts_user: true },
+        );
+        assert_eq!(history.record(BANK, 1, &HookEvent::PromptSubmitted).0, [(ID, CLOSE)]);
     }
 
     #[test]

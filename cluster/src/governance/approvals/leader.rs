@@ -1,4 +1,4 @@
-//! The partition leader's side of approvals: it records approvers' decisions and lists the
+//! The partition leader's side of approvals: it commits their changes and lists the
 //! partition's approvals.
 //!
 //! An approval is created by a decision with the verdict `escalate`. The leaf of that decision's
@@ -9,29 +9,31 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use nethical_audit::leaf::{ApprovalLeaf, DecisionLeaf, LeafEvent, LeafV1};
-use nethical_audit_store::body::{ApprovalBodyV1, BodyV1};
+use itertools::Itertools;
+
+use nethical_audit::leaf::{DecisionLeaf, LeafEvent};
+use nethical_audit_store::body::{ApprovalBodyV1, BodyV1, PolicyAttributesV1};
 use nethical_ledger::approval::{Approval, ApprovalKey};
-use nethical_ledger::command::{ActorKeys, ApprovalDecisionV1, HeaderV1};
+use nethical_ledger::command::{ActorKeys, ApprovalChangeV1, ApprovalDecisionV1, ApproverV1, HeaderV1};
 use nethical_ledger::outcome::OutcomeV1;
-use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::decision::ApprovalState;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, KeyedId, NodeId, Slot};
 use nethical_protocol::limits::APPROVALS_PAGE_MAX;
 use nethical_protocol::time::rfc3339;
 
-use crate::audit::reader::details::id_of;
+use crate::audit::reader::details::read_one;
 use crate::audit::reader::entry::{read_decision, read_stored};
 use crate::audit::reader::subject_keys::{is_erased, person_of};
 use crate::control::state::view::Tenant;
 use crate::decide::actor::encryption::BodyEncryptor;
 use crate::decide::actor::leader_state::LeaderState;
 use crate::decide::replica::PartitionReplica;
-use crate::governance::approvals::Approvals;
 use crate::governance::approvals::messages::{
-    ApprovalsRequestV1, ApprovalsResponseV1, ResolveApprovalRequestV1, ResolveApprovalResponseV1,
+    AnswerV1, ApprovalsRequestV1, ApprovalsResponseV1, RequestedChangeV1, ResolveApprovalRequestV1,
+    ResolveApprovalResponseV1,
 };
+use crate::governance::approvals::{Approvals, eligibility};
 use crate::replicas::leaders::{confirmed_local_leader, local_leader};
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
@@ -39,127 +41,109 @@ use crate::runtime::rpc::REQUEST_TIMEOUT;
 pub(super) const REASON_ERASED: &str = "the reason was not stored, because the action was erased";
 
 impl ResolveApprovalRequestV1 {
-    /// Records an approver's decision if this node leads the approval's partition.
+    /// Changes the approval if this node leads its partition.
     pub(crate) async fn handle(self, approvals: Arc<Approvals>, _: NodeId) -> ResolveApprovalResponseV1 {
         let (replica, leader_state) = local_leader(&approvals.replicas, self.approval.log.group)?;
-        Ok(resolve_as_leader(&approvals, &replica, &leader_state, &self).await?)
-    }
-}
-
-/// Commits an approver's decision. Returns the approval's new state, and `true` if the request only
-/// repeated an earlier decision.
-async fn resolve_as_leader(
-    approvals: &Arc<Approvals>,
-    replica: &PartitionReplica,
-    leader_state: &LeaderState,
-    request: &ResolveApprovalRequestV1,
-) -> Result<(Approval, bool), Problem> {
-    let escalated = escalated_leaf(approvals, replica, request.approval).await?;
-    let tenant = approvals.control_cache.view().record_tenant(escalated.tenant)?;
-    let key = ApprovalKey { slot: Slot(escalated.slot), leaf_index: request.approval.leaf_index };
-    let current_approval =
-        || replica.machine.lock().ledger.approval(&key).ok_or_else(|| approval_not_found(request.approval));
-    if request.approves {
-        check_not_self_approval(approvals, &request.approver, request.approval, escalated.user).await?;
+        Ok(Box::pin(self.execute(&approvals, &replica, &leader_state)).await?)
     }
 
-    let record = read_stored(&approvals.reader, request.approval).await?;
-    let person = person_of(&record.stored_body);
-    // After an erasure, the answer is encrypted with a new key. Its reason could then make the
-    // erased name readable again.
-    let is_reason_withheld = !request.reason.is_empty() && is_erased(replica, &record.leaf, &record.stored_body);
-    let reason = if is_reason_withheld { REASON_ERASED } else { request.reason.as_str() };
-    let (command, encrypted) = review_command(leader_state, &tenant, &escalated, person, request, reason)?;
-    let (entry, index) =
-        replica.propose(leader_state, HeaderV1::DecideApproval(command), encrypted, REQUEST_TIMEOUT).await?;
+    /// Commits the change. Returns the approval's new state, and `true` if the request only repeated an
+    /// earlier one.
+    pub(super) async fn execute(
+        &self,
+        approvals: &Arc<Approvals>,
+        replica: &PartitionReplica,
+        leader_state: &LeaderState,
+    ) -> Result<(Approval, bool), Problem> {
+        let id = self.approval;
+        let escalated = escalated_leaf(approvals, replica, id).await?;
+        let tenant = approvals.control_cache.view().record_tenant(escalated.tenant)?;
+        let key = ApprovalKey { slot: Slot(escalated.slot), leaf_index: id.leaf_index };
+        let current_approval = || replica.machine.lock().ledger.approval(&key).ok_or_else(|| approval_not_found(id));
+        let attributes = match read_decision(&approvals.reader, id).await? {
+            (_, Some(BodyV1::Decision { attributes, .. })) => Some(attributes),
+            _ => None,
+        };
+        let change = self.authorize(&tenant, &escalated, attributes.as_ref(), current_approval()?.state)?;
 
-    let replayed = match &entry.results[index].outcome {
-        OutcomeV1::Reviewed(_) => false,
-        OutcomeV1::Duplicate { .. } => true,
-        OutcomeV1::Conflict { leaf_index, .. } => {
-            let (leaf, _) = approvals.reader.leaf(request.approval.log.group, *leaf_index).await?;
-            let approver = match read_decision(&approvals.reader, id_of(&leaf)).await {
-                Ok((_, Some(BodyV1::Approval(answer)))) => answer.approver,
-                _ => String::new(),
-            };
-            return Err(review_conflict(&leaf, &approver));
+        let record = read_stored(&approvals.reader, id).await?;
+        // After an erasure, the answer is encrypted with a new key. Its reason could then make the
+        // erased name readable again.
+        let is_reason_withheld = !self.reason.is_empty() && is_erased(replica, &record.leaf, &record.stored_body);
+        let body = self.body(change, if is_reason_withheld { REASON_ERASED } else { &self.reason });
+        let actor = ActorKeys { slot: key.slot, tenant: escalated.tenant, agent: escalated.agent };
+        // The body is erased together with the data subject of the escalated decision.
+        let person = person_of(&record.stored_body);
+        let encrypted = BodyEncryptor::default().encrypt(leader_state, &actor, person, &body.to_bytes())?;
+        let targets = attributes.as_ref().and_then(|attributes| attributes.targets.clone()?.ok());
+        let command = ApprovalDecisionV1 {
+            slot: key.slot,
+            decision: id.leaf_index,
+            change,
+            approver: if self.name.is_empty() { KeyedId::NONE } else { tenant.keys.keyed_id("approver", &self.name) },
+            targets: targets.map(|targets| targets.ids).unwrap_or_default(),
+            body_commitment: encrypted.commitment,
+            encryption: Some(encrypted.encryption),
+        };
+        let (entry, index) =
+            replica.propose(leader_state, HeaderV1::DecideApproval(command), encrypted.bytes, REQUEST_TIMEOUT).await?;
+
+        match &entry.results[index].outcome {
+            OutcomeV1::Reviewed(_) => Ok((current_approval()?, false)),
+            OutcomeV1::Duplicate { .. } => Ok((current_approval()?, true)),
+            OutcomeV1::Conflict { .. } => {
+                let approval = current_approval()?;
+                let since = latest_transition(approvals, id, &approval).await;
+                Err(conflict(id, &approval, &since, change, attributes.as_ref()))
+            }
+            OutcomeV1::Stale(_) => Err(Problem::new(Code::NotLeader, "the partition's leader has changed; try again")),
+            _ => Err(approval_not_found(id)),
         }
-        OutcomeV1::Stale(_) => {
-            return Err(Problem::new(
-                Code::NotLeader,
-                "the partition's leader has changed; try \
-            again",
-            ));
+    }
+
+    /// Checks that the requester may make the change, and converts it into an input for the ledger.
+    /// `attributes` is `None` if the action's record can never be read again.
+    fn authorize(
+        &self,
+        tenant: &Tenant,
+        escalated: &DecisionLeaf,
+        attributes: Option<&PolicyAttributesV1>,
+        state: ApprovalState,
+    ) -> Result<ApprovalChangeV1, Problem> {
+        let (answer, membership) = match &self.change {
+            RequestedChangeV1::Authorized(change) => return Ok(*change),
+            RequestedChangeV1::Answer(answer, membership) => (*answer, membership),
+        };
+        let required = attributes.map_or(&[][..], |attributes| &attributes.approvers);
+        let eligible_for = eligibility::eligible_for(required, membership, escalated)?;
+        let person = tenant.requester_id(&self.name);
+        let name = tenant.keys.keyed_id("approver", &self.name);
+        let approver = ApproverV1 { person, name, author: membership.author };
+
+        match (answer, attributes) {
+            (AnswerV1::Deny, _) => Ok(ApprovalChangeV1::Deny(approver)),
+            (AnswerV1::Withdraw, _) => Ok(ApprovalChangeV1::Withdraw { person }),
+            (AnswerV1::Approve(ttl_s), Some(attributes)) => {
+                eligibility::check_not_requester(tenant, &self.name, self.approval, escalated.user, attributes)?;
+                Ok(ApprovalChangeV1::Approve { approver, eligible_for, ttl_s })
+            }
+            (AnswerV1::Approve(_), None) => {
+                let detail = format!(
+                    "approval {} is {}, and cannot be approved because its action is no longer readable",
+                    self.approval,
+                    state.as_str()
+                );
+                Err(Problem::new(Code::ApprovalConflict, detail))
+            }
         }
-        _ => return Err(approval_not_found(request.approval)),
-    };
-    Ok((current_approval()?, replayed))
-}
-
-/// Checks that the action of decision `id` was not requested on behalf of the approver (separation
-/// of duties). A name from single sign-on, such as `corp:ann`, also matches `ann`, and vice versa.
-///
-/// # Errors
-/// Returns `forbidden` if the approver is the action's user, whether or not the user is verified.
-/// Also does so if the leaf has a `user` and the body is unreadable, because only the body allows a
-/// comparison without the user's prefix.
-pub(super) async fn check_not_self_approval(
-    approvals: &Approvals,
-    approver: &str,
-    id: DecisionId,
-    user: KeyedId,
-) -> Result<(), Problem> {
-    if user.is_none() {
-        return Ok(());
     }
-    let (_, body) = read_decision(&approvals.reader, id).await?;
-    let Some(BodyV1::Decision { action, attributes, .. }) = body else {
-        return Err(forbidden(format!(
-            "the user of action {id} cannot be checked, because its record is no longer readable; deny the action"
-        )));
-    };
-    let tenant = approvals.control_cache.tenant(&action.tenant)?;
-    let approver_id = tenant.requester_id(approver);
-    // If the action names its user by a pseudonym, only the id in the leaf can match.
-    if approver_id == attributes.requested_for || [approver_id, tenant.keys.keyed_id("user", approver)].contains(&user)
-    {
-        return Err(forbidden(format!("action {id} was requested for {approver}, so another person must approve it")));
-    }
-    Ok(())
-}
 
-/// Builds the command that records an approver's decision. Also returns the encrypted body of the
-/// audit record, which contains the approver's name and reason. The body is erased together with
-/// `person`, the data subject of the escalated decision.
-fn review_command(
-    leader_state: &LeaderState,
-    tenant: &Tenant,
-    escalated: &DecisionLeaf,
-    person: Option<KeyedId>,
-    request: &ResolveApprovalRequestV1,
-    reason: &str,
-) -> Result<(ApprovalDecisionV1, Vec<u8>), Problem> {
-    let ttl_s = u32::try_from(request.ttl_s).unwrap_or(u32::MAX);
-    let approver = request.approver.clone();
-    let reason = reason.to_owned();
-    let body = ApprovalBodyV1 { approves: request.approves, approver, reason, ttl_s: (ttl_s > 0).then_some(ttl_s) };
-    let plaintext = BodyV1::Approval(body).to_bytes();
-    let actor = ActorKeys { slot: Slot(escalated.slot), tenant: escalated.tenant, agent: escalated.agent };
-    let encrypted = BodyEncryptor::default().encrypt(leader_state, &actor, person, &plaintext)?;
-    let command = ApprovalDecisionV1 {
-        slot: Slot(escalated.slot),
-        decision: request.approval.leaf_index,
-        approves: request.approves,
-        approver: match request.approver.as_str() {
-            "" => KeyedId::NONE,
-            name => tenant.keys.keyed_id("approver", name),
-        },
-        closes_approved: request.closes_approved,
-        ttl_s,
-        body_commitment: encrypted.commitment,
-        encryption: Some(encrypted.encryption),
-    };
-    Ok((command, encrypted.bytes))
+    /// Returns the body of the change's audit record.
+    fn body(&self, change: ApprovalChangeV1, reason: &str) -> BodyV1 {
+        let approves = matches!(change, ApprovalChangeV1::Approve { .. } | ApprovalChangeV1::Confirm);
+        let ttl_s = if let ApprovalChangeV1::Approve { ttl_s, .. } = change { ttl_s } else { None };
+        BodyV1::Approval(ApprovalBodyV1 { approves, approver: self.name.clone(), reason: reason.to_owned(), ttl_s })
+    }
 }
 
 /// Reads the escalated decision from the audit trail.
@@ -178,32 +162,54 @@ async fn escalated_leaf(
     }
 }
 
-/// Returns the error for an answer that came after the approval's end, which `leaf` records.
-/// `approver` is empty if no person ended the approval, or if the name is no longer readable.
-fn review_conflict(leaf: &LeafV1, approver: &str) -> Problem {
-    let leaf_index = leaf.leaf_index;
-    let time = rfc3339(leaf.now_ns);
-    let approver_suffix = if approver.is_empty() { String::new() } else { format!(" by {approver}") };
-    let expired = ApprovalState::Expired as u8;
-    match &leaf.event {
-        LeafEvent::ApprovalDecided(ApprovalLeaf { state, .. }) if *state == expired => {
-            Problem::new(Code::ApprovalExpired, format!("the approval expired at {time}"))
-        }
-        LeafEvent::ApprovalDecided(ApprovalLeaf { state, .. }) => {
-            let state_name = ApprovalState::ALL[usize::from(*state).min(ApprovalState::ALL.len() - 1)].as_str();
-            Problem::new(
-                Code::ApprovalConflict,
-                format!("the approval was already {state_name}{approver_suffix} at {time}"),
-            )
-        }
-        _ => Problem::new(
-            Code::Internal,
-            format!(
-                "internal error: audit record {leaf_index} is not a decision on an \
-            approval"
-            ),
-        ),
+/// Describes who caused an approval's current state and when, as in ` by ann at 2027-01-08T10:00:00Z`. The
+/// text is empty for a pending approval, and omits what cannot be read.
+async fn latest_transition(approvals: &Approvals, id: DecisionId, approval: &Approval) -> String {
+    // The latest transition of a denied approval may be the withdrawal of another denial.
+    let leaf_index = approval.denial().map(|denial| denial.leaf_index).or(approval.last_leaf_index);
+    let Some(leaf_index) = leaf_index.filter(|_| approval.state != ApprovalState::Pending) else {
+        return String::new();
+    };
+    let record_id = approvals.topology.latest().decision_id(id.log.group, leaf_index);
+    let Some(record) = read_one(&approvals.reader, record_id).await else { return String::new() };
+    let time = rfc3339(record.leaf.now_ns);
+    match record.body.into_body() {
+        Some(BodyV1::Approval(body)) if !body.approver.is_empty() => format!(" by {} at {time}", body.approver),
+        _ => format!(" at {time}"),
     }
+}
+
+/// Returns the error for a change that is not valid in the approval's state. `since` is the text from
+/// [`latest_transition`].
+fn conflict(
+    id: DecisionId,
+    approval: &Approval,
+    since: &str,
+    change: ApprovalChangeV1,
+    attributes: Option<&PolicyAttributesV1>,
+) -> Problem {
+    let state = approval.state.as_str();
+    let detail = match (approval.state, change) {
+        (ApprovalState::Expired, _) => {
+            return Problem::new(
+                Code::ApprovalExpired,
+                format!("approval {id} expired{since}; the agent must ask again"),
+            );
+        }
+        (ApprovalState::Pending, ApprovalChangeV1::Approve { .. }) => {
+            let required = attributes.map_or(&[][..], |attributes| &attributes.approvers);
+            let missing = eligibility::waiting_for(required, approval).iter().join(" and ");
+            format!("approval {id} is pending, but your group has already approved; it is waiting for {missing}")
+        }
+        (ApprovalState::Pending, _) => format!("approval {id} is pending, and has no answer to withdraw"),
+        // The requester is not told who answered.
+        (_, ApprovalChangeV1::Cancel) => format!("approval {id} is already {state}"),
+        (ApprovalState::Denied, _) => {
+            format!("approval {id} was already denied{since}; only that person can change the answer, until it expires")
+        }
+        _ => format!("approval {id} was already {state}{since}"),
+    };
+    Problem::new(Code::ApprovalConflict, detail)
 }
 
 /// Returns the error for an approval that does not exist or is no longer stored.
@@ -219,14 +225,14 @@ impl ApprovalsRequestV1 {
         let deleted_tenants: BTreeSet<_> =
             approvals.control_cache.view().deleted_tenants().all().map(|deleted| deleted.event.id).collect();
         let machine = replica.machine.lock();
-        let matches_filter = |(id, approval): &(DecisionId, Approval)| {
+        let matches_filter = |(id, approval): &(DecisionId, &Approval)| {
             id.leaf_index > self.after
                 && !deleted_tenants.contains(&approval.agent.tenant)
                 && self.leaf_index.is_none_or(|only| id.leaf_index == only)
                 && self.tenant.is_none_or(|tenant| approval.agent.tenant == tenant)
                 && self.user.is_none_or(|user| approval.user == user)
                 && self.tool.is_none_or(|tool| approval.tool == tool)
-                && self.approver.is_none_or(|approver| approval.approver == approver)
+                && self.approver.is_none_or(|name| approval.answers.iter().any(|answer| answer.approver.name == name))
                 && self.state.is_none_or(|state| approval.state == state)
         };
         let topology = approvals.topology.latest();
@@ -237,36 +243,6 @@ impl ApprovalsRequestV1 {
         let mut page: Vec<_> = all.filter(matches_filter).collect();
         page.sort_unstable_by_key(|(id, _)| id.leaf_index);
         page.truncate((self.count as usize).min(APPROVALS_PAGE_MAX + 1));
-        Ok(page)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use nethical_protocol::ids::{GroupId, LogId};
-
-    use super::*;
-
-    #[test]
-    fn a_late_answer_and_a_conflicting_answer_get_different_errors() {
-        let log = LogId { group: GroupId(2), era: 1 };
-        let leaf = |state: ApprovalState| {
-            let (tenant, agent, digest, approver, user) = Default::default();
-            let decided = ApprovalLeaf {
-                slot: 0,
-                tenant,
-                agent,
-                decision_leaf_index: 3,
-                state: state as u8,
-                digest,
-                approver,
-                user,
-            };
-            LeafV1 { event: LeafEvent::ApprovalDecided(decided), ..crate::decide::apply::leaf::first_leaf(log) }
-        };
-        assert_eq!(review_conflict(&leaf(ApprovalState::Expired), "").code, Code::ApprovalExpired);
-        for state in [ApprovalState::Approved, ApprovalState::Denied] {
-            assert_eq!(review_conflict(&leaf(state), "ann").code, Code::ApprovalConflict);
-        }
+        Ok(page.into_iter().map(|(id, approval)| (id, approval.clone())).collect())
     }
 }

@@ -1,10 +1,10 @@
 //! RPC messages for listing and answering approvals, and for listing and changing approved targets.
 
 use nethical_ledger::approval::Approval;
-use nethical_ledger::command::ChangeTargetsV1;
+use nethical_ledger::command::{ApprovalChangeV1, ChangeTargetsV1, TargetAuthor};
 use nethical_ledger::targets::TargetEntry;
 use nethical_protocol::decision::ApprovalState;
-use nethical_protocol::ids::{DecisionId, GroupId, KeyedId};
+use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId};
 
 use crate::runtime::api::HookEvent;
 use crate::runtime::message::message;
@@ -13,21 +13,68 @@ use crate::runtime::rpc::leader_responses;
 message! {
     rkyv;
 
-    /// Requests that an approver's decision be recorded.
+    /// Requests a change of an approval.
     struct ResolveApprovalRequestV1 {
         /// Id of the approval, which is the id of the escalated decision.
         pub approval: DecisionId,
-        /// `true` to approve, `false` to deny.
-        pub approves: bool,
-        /// Name of the approver. If the name is empty and `approves` is `false`, the approval is
-        /// closed instead of denied.
-        pub approver: String,
-        /// Whether closing also ends an approval that is approved but unused.
-        pub closes_approved: bool,
-        /// The reason that the approver gave.
+        /// The change.
+        pub change: RequestedChangeV1,
+        /// Name of the person or program that requests the change. It is empty if Nethical does.
+        pub name: String,
+        /// The reason for the change.
         pub reason: String,
-        /// Seconds until the approval expires, or 0 to keep its expiry time. Ignored for a denial.
-        pub ttl_s: u64,
+    }
+
+    /// A change of an approval, with what the leader needs to authorize it.
+    enum RequestedChangeV1 {
+        /// An approver's request, which the leader checks against the escalating rules.
+        Answer(AnswerV1, MembershipV1),
+        /// A change that needs no further check.
+        Authorized(ApprovalChangeV1),
+    }
+
+    /// What an approver does.
+    #[derive(Copy)]
+    enum AnswerV1 {
+        /// Approves the action, and optionally sets the approval's remaining lifetime in seconds.
+        Approve(Option<u32>),
+        /// Denies the action.
+        Deny,
+        /// Withdraws an answer.
+        Withdraw,
+    }
+
+    /// The properties of an approver's credential that determine which rules it can fulfil.
+    struct MembershipV1 {
+        /// The credential.
+        pub author: TargetAuthor,
+        /// Its approver groups.
+        pub groups: Vec<String>,
+        /// The control revision at which a tenant created it, or 0 if no tenant did.
+        pub created_rev: ControlRevision,
+    }
+
+    /// Asks a partition's leader to list or withdraw the unused approvals that some credentials have given.
+    /// The response contains only ids, so it may leave the partition's residency.
+    struct AuthoredApprovalsRequestV1 {
+        /// The partition to query.
+        pub group: GroupId,
+        /// If set, only this tenant's approvals are selected.
+        pub tenant: Option<KeyedId>,
+        /// The hashes of the credentials and issuers.
+        pub authors: Vec<KeyedId>,
+        /// If set, the approvals are withdrawn in this person's name.
+        pub revoker: Option<String>,
+    }
+
+    /// An unused approval that a credential has given.
+    struct AuthoredApprovalV1 {
+        /// The hash of the credential or issuer.
+        pub author: KeyedId,
+        /// Id of the approval.
+        pub id: DecisionId,
+        /// Whether the request withdrew it.
+        pub is_withdrawn: bool,
     }
 
     /// Requests a page of a partition's targets.
@@ -142,12 +189,13 @@ leader_responses! {
     ChangeTargetsResponseV1 = u64;
     /// The counts for each of the requested authors that has approved targets.
     AuthoredTargetsResponseV1 = Vec<(KeyedId, AuthoredTargetsV1)>;
-    /// The approval after the approver's decision, and whether the request repeated an earlier
-    /// decision.
+    /// The first of the selected approvals, and the number of further ones.
+    AuthoredApprovalsResponseV1 = (Vec<AuthoredApprovalV1>, u64);
+    /// The approval after the change, and whether the request repeated an earlier change.
     ResolveApprovalResponseV1 = (Approval, bool);
     /// The matching approvals, sorted by id.
     ApprovalsResponseV1 = Vec<(DecisionId, Approval)>;
-    /// The approvals that a hook event has made obsolete, and whether the event shows that a tool
-    /// ran without a decision.
-    HookEventResponseV1 = (Vec<DecisionId>, bool);
+    /// The approvals that a hook event has ended, each with the change to record, and whether the
+    /// event shows that a tool ran without a decision.
+    HookEventResponseV1 = (Vec<(DecisionId, ApprovalChangeV1)>, bool);
 }

@@ -1,34 +1,28 @@
-//! Presents approvals to reviewers. It queries every partition's leader, and adds the details from
-//! the encrypted audit bodies.
+//! Lists, shows and changes approvals, by calling the leaders of their partitions.
 //!
 //! Listing does not modify any state. If a partition does not respond, the result names that
 //! partition, so that the caller can tell that the list is incomplete.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nethical_analysis::{names, workspace_of};
-use nethical_audit::leaf::{LeafEvent, LeafV1};
-use nethical_audit_store::body::{BodyV1, RequiredApproversV1};
+use nethical_analysis::names;
 use nethical_env::timeout;
 use nethical_ledger::approval::Approval;
-use nethical_ledger::command::TargetsV1;
-use nethical_protocol::action::Action;
-use nethical_protocol::api::{ApprovalList, ApprovalQuery, ApprovalView, Target, TargetScope, check_bytes, check_name};
-use nethical_protocol::control::caller::{Caller, forbidden};
-use nethical_protocol::decision::ApprovalState;
+use nethical_ledger::command::{ApprovalChangeV1, TargetAuthor};
+use nethical_protocol::api::{
+    AnswerRequest, ApprovalList, ApprovalQuery, ApprovalView, CancelRequest, check_bytes, check_name,
+};
+use nethical_protocol::control::caller::{Caller, Permission};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId};
-use nethical_protocol::json::Json;
-use nethical_protocol::limits::{APPROVAL_TTL_S_MAX, APPROVALS_PAGE_MAX, PAGE_CONTENT_BYTES_MAX, REASON_BYTES_MAX};
-use nethical_protocol::size::{PageBudget, encoded_bytes};
+use nethical_protocol::ids::{DecisionId, GroupId, KeyedId};
+use nethical_protocol::limits::{APPROVALS_PAGE_MAX, PAGE_CONTENT_BYTES_MAX, REASON_BYTES_MAX};
+use nethical_protocol::size::PageBudget;
 
-use crate::audit::reader::details::{describe_sources, read_one};
-use crate::audit::reader::entry::{read_decision, read_decision_partial};
-use crate::audit::reader::summary;
-use crate::decide::actor::targets::digests;
-use crate::governance::approvals::messages::{ApprovalsRequestV1, ResolveApprovalRequestV1};
+use crate::governance::approvals::messages::{
+    AnswerV1, ApprovalsRequestV1, MembershipV1, RequestedChangeV1, ResolveApprovalRequestV1,
+};
+use crate::governance::approvals::view::{Detail, approval_view, requester_view};
 use crate::governance::approvals::{Approvals, leader, user_message};
 use crate::replicas::leaders::{call_leader, read_leader, read_leaders};
 
@@ -38,15 +32,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const USER_MESSAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Default page size.
 const PAGE_DEFAULT: usize = 50;
-/// The fields of an action that a list includes.
-const LISTED_FIELDS: [&str; 6] = ["tenant", "agent", "session", "user", "kind", "name"];
-
-/// How much of its action an approval's view contains.
-#[derive(Clone, Copy)]
-enum Detail {
-    Summary,
-    Full,
-}
 
 /// Returns one page of approval summaries, sorted by id.
 pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<ApprovalList, Problem> {
@@ -114,9 +99,9 @@ pub(super) fn keyed_filter(
     }
 }
 
-/// Returns the approval with the given id.
-pub async fn get(approvals: Arc<Approvals>, id: DecisionId) -> Result<ApprovalView, Problem> {
-    check_group(&approvals, id)?;
+/// Reads an approval from the leader of its partition.
+pub(super) async fn fetch(approvals: &Approvals, id: DecisionId) -> Result<Approval, Problem> {
+    check_group(approvals, id)?;
     let group = id.log.group;
     let leaf_index = Some(id.leaf_index);
     let request = ApprovalsRequestV1 {
@@ -131,29 +116,76 @@ pub async fn get(approvals: Arc<Approvals>, id: DecisionId) -> Result<ApprovalVi
         count: 1,
     };
     let matches = read_leader(&approvals.replicas, group, &request, TIMEOUT).await?;
-    let (_, approval) =
-        matches.first().filter(|(found_id, _)| *found_id == id).ok_or_else(|| leader::approval_not_found(id))?;
-    let (view, _) = approval_view(&approvals, id, approval, Detail::Full).await;
-    let search = Box::pin(user_message::find(&approvals.reader, id, approval));
+    let found = matches.into_iter().find(|(found_id, _)| *found_id == id);
+    found.map(|(_, approval)| approval).ok_or_else(|| leader::approval_not_found(id))
+}
+
+/// Like [`fetch`], but returns `not-found` unless the caller has requested the approval.
+async fn fetch_own(approvals: &Approvals, caller: &Caller, id: DecisionId) -> Result<Approval, Problem> {
+    let approval = fetch(approvals, id).await?;
+    let Some(identity) = caller.owner_identity() else { return Ok(approval) };
+    let tenant = approvals.control_cache.view().record_tenant(approval.agent.tenant)?;
+    if approval.owner == Some(tenant.keys.keyed_id("owner", &identity)) {
+        return Ok(approval);
+    }
+    Err(leader::approval_not_found(id))
+}
+
+/// Returns an approval with as many details as the caller may see.
+pub async fn show(approvals: Arc<Approvals>, caller: Arc<Caller>, id: DecisionId) -> Result<ApprovalView, Problem> {
+    if !caller.role.has_permission(Permission::Review) {
+        let approval = fetch_own(&approvals, &caller, id).await?;
+        return Ok(requester_view(&approvals, id, &approval).await);
+    }
+
+    let approval = fetch(&approvals, id).await?;
+    let (view, _) = approval_view(&approvals, id, &approval, Detail::Full).await;
+    let search = Box::pin(user_message::find(&approvals.reader, id, &approval));
     let user_message = timeout(&*approvals.control_cache.env.clock, USER_MESSAGE_TIMEOUT, search).await.flatten();
     Ok(ApprovalView { user_message, ..view })
 }
 
-/// Records an approver's decision. Repeating the request returns the original result.
-pub async fn resolve(
+/// Records or withdraws an approver's answer. Repeating the request changes nothing.
+pub async fn answer(
     approvals: Arc<Approvals>,
     caller: Arc<Caller>,
-    mut request: ResolveApprovalRequestV1,
+    id: DecisionId,
+    answer: AnswerV1,
+    request: AnswerRequest,
 ) -> Result<ApprovalView, Problem> {
-    check_bytes("reason", &request.reason, REASON_BYTES_MAX)?;
-    request.approver = approver_name(&caller, request.approver)?;
-    check_ttl(request.ttl_s, APPROVAL_TTL_S_MAX)?;
-    let id = request.approval;
-    check_group(&approvals, id)?;
-    check_approver(&approvals, &caller, id, request.approves).await?;
-    let (approval, replayed) = call_leader(&approvals.replicas, id.log.group, &request, TIMEOUT).await?;
+    let name = approver_name(&caller, request.approver)?;
+    let author = TargetAuthor::from_credential(&caller.credential);
+    let membership = MembershipV1 { author, groups: caller.groups.clone(), created_rev: caller.created_rev };
+    let change = RequestedChangeV1::Answer(answer, membership);
+    let (approval, replayed) = request_change(&approvals, id, change, name, request.reason).await?;
     let (view, _) = approval_view(&approvals, id, &approval, Detail::Full).await;
     Ok(ApprovalView { replayed, ..view })
+}
+
+/// Cancels an approval that the caller has requested. Repeating the request changes nothing.
+pub async fn cancel(
+    approvals: Arc<Approvals>,
+    caller: Arc<Caller>,
+    id: DecisionId,
+    request: CancelRequest,
+) -> Result<ApprovalView, Problem> {
+    fetch_own(&approvals, &caller, id).await?;
+    let change = RequestedChangeV1::Authorized(ApprovalChangeV1::Cancel);
+    let (approval, replayed) = request_change(&approvals, id, change, caller.name.clone(), request.reason).await?;
+    Ok(ApprovalView { replayed, ..requester_view(&approvals, id, &approval).await })
+}
+
+async fn request_change(
+    approvals: &Approvals,
+    id: DecisionId,
+    change: RequestedChangeV1,
+    name: String,
+    reason: String,
+) -> Result<(Approval, bool), Problem> {
+    check_bytes("reason", &reason, REASON_BYTES_MAX)?;
+    check_group(approvals, id)?;
+    let request = ResolveApprovalRequestV1 { approval: id, change, name, reason };
+    call_leader(&approvals.replicas, id.log.group, &request, TIMEOUT).await
 }
 
 /// Checks the lifetime in a request, and returns `malformed-request` if it is too long.
@@ -176,116 +208,23 @@ pub(super) fn approver_name(caller: &Caller, requested_name: String) -> Result<S
     Ok(name)
 }
 
-/// Checks that the caller may decide this approval. For every escalating rule that names approver
-/// groups, the caller must belong to at least one of those groups.
-///
-/// An approval can outlive both its bundles and, after an erasure, its audit body. Either one names the
-/// groups. If both are gone, the approval can only be denied.
-async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId, approves: bool) -> Result<(), Problem> {
-    let fetched = approvals.reader.record(id.log.group, id.leaf_index).await?;
-    let leaf = fetched.records.first().and_then(|(bytes, _)| LeafV1::decode(bytes).ok());
-    let Some(LeafEvent::Decision(escalated)) = leaf.map(|leaf| leaf.event) else {
-        return Err(leader::approval_not_found(id));
-    };
-    let view = approvals.control_cache.view();
-    if view.revision().0 < escalated.control_rev {
-        return Err(Problem::new(
-            Code::NotReady,
-            "this node has not yet received the policy that required this approval; try again",
-        )
-        .retry_after_ms(200));
-    }
-    let requirements = if let Some(bundles) = view.bundles_of(&escalated) {
-        RequiredApproversV1::for_rules(&bundles, &escalated.rules)
-    } else if let (_, Some(BodyV1::Decision { attributes, .. })) = read_decision(&approvals.reader, id).await? {
-        attributes.approvers
-    } else if approves {
-        let detail =
-            format!("approval {id} can only be denied, because its action and its policy are no longer stored");
-        return Err(Problem::new(Code::ApprovalExpired, detail));
-    } else {
-        return Ok(());
-    };
-
-    // Ignore the approver groups of an API key that the tenant created after the escalation.
-    // Otherwise a tenant's administrator could create a key in the required group and approve the
-    // pending request.
-    let predates_escalation = caller.created_rev.0 <= escalated.control_rev;
-    // A group that the cluster's policy names belongs to the cluster, so a key that the tenant
-    // created is never a member, however old it is. The group decides this, and not the recorded
-    // rule, because a tenant's rule with the same groups may stand in for the cluster's rule.
-    let is_tenant_created = caller.created_rev != ControlRevision(0);
-    let is_member = |rule: &RequiredApproversV1| {
-        let is_valid_group =
-            |group: &String| if rule.cluster_groups.contains(group) { !is_tenant_created } else { predates_escalation };
-        rule.groups.iter().any(|group| caller.groups.contains(group) && is_valid_group(group))
-    };
-    match requirements.iter().find(|rule| !is_member(rule)) {
-        None => Ok(()),
-        Some(rule) => Err(forbidden(format!(
-            "rule `{}` requires the approver to be a member of {}; if the tenant created your API key, its groups \
-             do not count for groups in the cluster's policy, or for approvals that are older than the key",
-            rule.rule,
-            rule.groups.join(" or ")
-        ))),
-    }
-}
-
-/// Closes an approval that is no longer needed, if it is pending, or if it is approved and
-/// `closes_approved` is set. A closed approval cannot authorize any action.
-pub async fn close(
-    approvals: &Arc<Approvals>,
+/// Ends an approval in Nethical's own name. Also succeeds if the approval's state does not permit `change`.
+pub(super) async fn end(
+    approvals: &Approvals,
     id: DecisionId,
+    change: ApprovalChangeV1,
     reason: &str,
-    closes_approved: bool,
 ) -> Result<(), Problem> {
-    check_group(approvals, id)?;
-    let approver = String::new();
-    let reason = reason.to_owned();
-    let request =
-        ResolveApprovalRequestV1 { approval: id, approves: false, approver, closes_approved, reason, ttl_s: 0 };
-    call_leader(&approvals.replicas, id.log.group, &request, TIMEOUT).await?;
-    Ok(())
-}
-
-/// Closes an approval if it is pending, or is approved but unused. Succeeds if it has already ended.
-pub(super) async fn close_if_open(approvals: &Arc<Approvals>, id: DecisionId, reason: &str) -> Result<(), Problem> {
-    let already_closed_codes = [Code::ApprovalConflict, Code::ApprovalExpired, Code::NotFound];
-    match close(approvals, id, reason, true).await {
-        Err(problem) if !already_closed_codes.contains(&problem.code) => Err(problem),
+    let not_open_codes = [Code::ApprovalConflict, Code::ApprovalExpired, Code::NotFound];
+    match request_change(approvals, id, RequestedChangeV1::Authorized(change), String::new(), reason.to_owned()).await {
+        Err(problem) if !not_open_codes.contains(&problem.code) => Err(problem),
         _ => Ok(()),
     }
 }
 
-/// Returns the targets of a recorded decision, both as the ledger identifies them and in readable form,
-/// or the reason why they cannot be approved.
-pub(super) fn targets_of<'b>(approvals: &Approvals, body: &'b BodyV1) -> Result<(&'b TargetsV1, &'b [Target]), String> {
-    let BodyV1::Decision { action, attributes, .. } = body else {
-        return Err("the audit record is not a decision".to_owned());
-    };
-    let keyed_targets = match &attributes.targets {
-        Some(Ok(keyed_targets)) => keyed_targets,
-        Some(Err(refusal)) => return Err(refusal.clone()),
-        None => return Err("the policy did not require approval".to_owned()),
-    };
-
-    // The recorded digests are those of the original action. If redaction has changed a target, its
-    // digest differs, and the approver could not see what is approved. An address is accepted, because
-    // its ending or domain remains, and the tenant has chosen to review all of its actions that way.
-    let tenant = approvals.control_cache.tenant(&action.tenant).map_err(|problem| problem.detail)?;
-    let targets = attributes.analysis.targets.as_slice();
-    let mut stored = targets.iter().zip(digests(&tenant, action, attributes.target_owner, targets));
-    if stored.any(|(target, digest)| !target.is_address() && !keyed_targets.ids.contains(&digest)) {
-        return Err("a part of the action was redacted before it was stored".to_owned());
-    }
-    Ok((keyed_targets, targets))
-}
-
-/// Returns the actions that the targets of `action` are approved for.
-pub(super) fn scope_of(action: &Action) -> TargetScope {
-    let user = Some(action.user.clone()).filter(|user| !user.is_empty());
-    let is_user_unverified = user.is_some() && action.is_self_reported;
-    TargetScope { agent: action.agent.clone(), user, is_user_unverified, workspace: workspace_of(action) }
+/// Closes an approval if it is pending, or is approved but unused. Succeeds if it has already ended.
+pub(super) async fn close_if_open(approvals: &Approvals, id: DecisionId, reason: &str) -> Result<(), Problem> {
+    end(approvals, id, ApprovalChangeV1::Close { even_if_approved: true }, reason).await
 }
 
 /// Fails if the partition in `id` is lost or does not exist.
@@ -295,96 +234,4 @@ fn check_group(approvals: &Approvals, id: DecisionId) -> Result<(), Problem> {
         return Err(leader::approval_not_found(id));
     }
     Ok(())
-}
-
-/// Builds the API view of an approval, with the details from those audit bodies that this node can
-/// decrypt. Also returns the size of the decision's body in bytes.
-async fn approval_view(
-    approvals: &Arc<Approvals>,
-    id: DecisionId,
-    approval: &Approval,
-    detail: Detail,
-) -> (ApprovalView, usize) {
-    // A leaf index of 0 means that the approval has no such record yet.
-    let record_id =
-        |leaf_index: u64| (leaf_index > 0).then(|| approvals.topology.latest().decision_id(id.log.group, leaf_index));
-    let mut view = ApprovalView {
-        id,
-        state: approval.state,
-        tenant: None,
-        agent: None,
-        user: None,
-        user_message: None,
-        action: None,
-        summary: None,
-        source: None,
-        reasons: Vec::new(),
-        opened_at_ns: approval.at_ns,
-        expires_at_ns: approval.until_ns,
-        decided_in: record_id(approval.review_leaf_index),
-        decided_at_ns: None,
-        ended_in: record_id(approval.close_leaf_index),
-        approver: None,
-        reason: None,
-        targets: Vec::new(),
-        scope: None,
-        remembered: Vec::new(),
-        replayed: false,
-    };
-
-    // The action's details are in the record of the escalated decision.
-    let mut body_bytes = 0;
-    if let Ok((decision, body)) = read_decision_partial(&approvals.reader, id).await {
-        let body = body.into_body();
-        view.reasons = decision.map(|decision| decision.reasons).unwrap_or_default();
-        if let Some(body @ BodyV1::Decision { action, .. }) = &body {
-            view.tenant = Some(action.tenant.clone());
-            view.agent = Some(action.agent.clone());
-            view.user = Some(action.verified_user().to_owned()).filter(|user| !user.is_empty());
-            body_bytes = encoded_bytes(body);
-            let control_view = approvals.control_cache.view();
-            view.summary =
-                summary::summarize_body(&control_view.detectors(&approvals.reader.compile_cache.detectors), body);
-            view.source = summary::taint_source(&control_view, id.log.group, body);
-            if approval.state != ApprovalState::Denied
-                && let Ok((_, targets)) = targets_of(approvals, body)
-            {
-                view.targets = targets.to_vec();
-                view.scope = Some(scope_of(action));
-            }
-            match detail {
-                Detail::Summary => describe_without_content(&mut view, body.clone()),
-                Detail::Full => view.action = Some(body.to_json()),
-            }
-        }
-    }
-    describe_sources(&approvals.reader, Vec::from_iter(view.source.as_mut())).await;
-
-    // The approver's name and reason are in the record of the answer.
-    if let Some(answer_id) = view.decided_in
-        && let Some(answer) = read_one(&approvals.reader, answer_id).await
-    {
-        view.decided_at_ns = Some(answer.leaf.now_ns);
-        if let Some(BodyV1::Approval(answer_body)) = answer.body.into_body() {
-            view.approver = Some(answer_body.approver);
-            view.reason = Some(answer_body.reason);
-        }
-    }
-    (view, body_bytes)
-}
-
-/// Sets the view's action to the [`LISTED_FIELDS`] of `body`.
-fn describe_without_content(view: &mut ApprovalView, mut body: BodyV1) {
-    let BodyV1::Decision { action, .. } = &mut body else { return };
-    // A redacted secret can hide a part of the action, which the list's reader could not notice.
-    if let Some(summary) = &mut view.summary {
-        let content = [&action.args_json, &action.context_json, &action.resource_id];
-        summary.incomplete |= content.iter().any(|text| text.contains("[SECRET"));
-    }
-
-    // Avoid parsing the arguments, which can be large.
-    action.args_json.clear();
-    let fields = body.to_json();
-    view.action =
-        Some(Json::from_serializable(&BTreeMap::from(LISTED_FIELDS.map(|name| (name, fields[name].clone())))));
 }

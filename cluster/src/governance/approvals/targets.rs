@@ -17,24 +17,25 @@ use nethical_ledger::command::{
 };
 use nethical_ledger::targets::{TargetEntry, TargetStatus};
 use nethical_protocol::api::{
-    ApprovalView, ApproveRequest, ApproveTargetsRequest, ApprovedTarget, BodyState, NewTargets, RevokedTarget, Target,
-    TargetList, TargetQuery, check_bytes,
+    AnswerRequest, ApprovalView, ApproveRequest, ApproveTargetsRequest, ApprovedTarget, BodyState, NewTargets,
+    RevokedTarget, Target, TargetList, TargetQuery, check_bytes,
 };
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::decision::ApprovalState;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId};
-use nethical_protocol::limits::{REASON_BYTES_MAX, TARGET_TTL_S_DEFAULT, TARGET_TTL_S_MAX, TARGETS_PAGE_MAX};
+use nethical_protocol::limits::{
+    APPROVAL_TTL_S_MAX, REASON_BYTES_MAX, TARGET_TTL_S_DEFAULT, TARGET_TTL_S_MAX, TARGETS_PAGE_MAX,
+};
 
 use crate::audit::reader::decrypt_body::DecryptedBody;
 use crate::audit::reader::details::read_each;
 use crate::audit::reader::entry::{read_decision, read_stored};
 use crate::decide::actor::command::actor_keys;
 use crate::decide::actor::targets::{parse_target_id, target_id};
-use crate::governance::approvals::leader::check_not_self_approval;
-use crate::governance::approvals::messages::{
-    ChangeTargetsRequestV1, ResolveApprovalRequestV1, TargetFilterV1, TargetsRequestV1,
-};
+use crate::governance::approvals::eligibility::check_not_requester;
+use crate::governance::approvals::messages::{AnswerV1, ChangeTargetsRequestV1, TargetFilterV1, TargetsRequestV1};
+use crate::governance::approvals::view::{self, Detail, scope_of};
 use crate::governance::approvals::{Approvals, review};
 use crate::replicas::leaders::{call_leader, group_of_agent, read_owners};
 use crate::runtime::rpc::REQUEST_TIMEOUT;
@@ -62,23 +63,35 @@ struct StoredTarget {
     entry: TargetEntry,
 }
 
-/// Approves an action, and then the addresses that caused its escalation. A repeated answer approves no
+/// Approves an action and, on request, the addresses that caused its escalation. A repeated answer approves no
 /// addresses, because they may have been revoked since the first.
 ///
 /// # Errors
-/// Returns the errors of [`review::resolve`], or `outcome-unknown` if only the second step failed.
+/// Returns the errors of [`review::answer`], or `outcome-unknown` if only the second step failed. Returns
+/// `invalid-change` and approves nothing if there is no address to remember.
 pub async fn approve_action(
     approvals: Arc<Approvals>,
     caller: Arc<Caller>,
     id: DecisionId,
     request: ApproveRequest,
 ) -> Result<ApprovalView, Problem> {
-    let ApproveRequest { approver, reason, ttl_s, once } = request;
+    let ApproveRequest { approver, reason, ttl_s, remember } = request;
+    review::check_ttl(ttl_s, APPROVAL_TTL_S_MAX)?;
+    if remember {
+        let approval = review::fetch(&approvals, id).await?;
+        let (shown, _) = Box::pin(view::approval_view(&approvals, id, &approval, Detail::Summary)).await;
+        if !approval.has_ended() && shown.addresses_to_remember().next().is_none() {
+            let detail = format!("approval {id} has no user or no address to remember; approve it without remembering");
+            return Err(Problem::new(Code::InvalidChange, detail));
+        }
+    }
+
     let request = ApproveTargetsRequest { approver: approver.clone(), reason: reason.clone(), ttl_s: 0 };
-    let resolve_request =
-        ResolveApprovalRequestV1 { approval: id, approves: true, approver, closes_approved: false, reason, ttl_s };
-    let view = Box::pin(review::resolve(approvals.clone(), caller.clone(), resolve_request)).await?;
-    if once || view.replayed || view.addresses_to_remember().next().is_none() {
+    let answer = AnswerV1::Approve(u32::try_from(ttl_s).ok().filter(|ttl_s| *ttl_s > 0));
+    let view =
+        Box::pin(review::answer(approvals.clone(), caller.clone(), id, answer, AnswerRequest { approver, reason }))
+            .await?;
+    if !remember || view.replayed {
         return Ok(view);
     }
 
@@ -105,7 +118,7 @@ pub async fn always_allow(
     id: DecisionId,
     request: ApproveTargetsRequest,
 ) -> Result<NewTargets, Problem> {
-    let state = match Box::pin(review::get(approvals.clone(), id)).await {
+    let state = match Box::pin(review::fetch(&approvals, id)).await {
         Ok(approval) => Some(approval.state),
         // The targets come from the audit record, so they can be approved without a stored approval.
         Err(problem) if problem.code == Code::NotFound => None,
@@ -162,10 +175,10 @@ async fn approve(
     let refusal_error =
         |message: &str| Problem::new(Code::InvalidChange, format!("{id} cannot be always allowed: {message}"));
     let (_, body) = Box::pin(read_decision(&approvals.reader, id)).await?;
-    let Some(body @ BodyV1::Decision { action, .. }) = &body else {
+    let Some(body @ BodyV1::Decision { action, attributes, .. }) = &body else {
         return Err(refusal_error("the audit record contains no readable action"));
     };
-    let (keyed_targets, targets) = review::targets_of(approvals, body).map_err(|message| refusal_error(&message))?;
+    let (keyed_targets, targets) = view::targets_of(approvals, body).map_err(|message| refusal_error(&message))?;
     let mut selected: Vec<(KeyedId, Target)> = keyed_targets.ids.iter().copied().zip(targets.iter().cloned()).collect();
     selected.retain(|(digest, target)| match selection {
         Selection::All => true,
@@ -173,13 +186,13 @@ async fn approve(
         Selection::One(only) => *digest == only,
     });
     let named_user = read_stored(&approvals.reader, id).await?.leaf.event.user();
-    Box::pin(check_not_self_approval(approvals, &approver, id, named_user)).await?;
+    let tenant = approvals.control_cache.tenant(&action.tenant)?;
+    check_not_requester(&tenant, &approver, id, named_user, attributes)?;
 
     // A `ttl_s` of 0 requests the default, which is longer for addresses than for other targets.
     let are_addresses = selected.iter().all(|(_, target)| target.is_address());
     let default_ttl_s = if are_addresses { TARGET_TTL_S_MAX } else { TARGET_TTL_S_DEFAULT };
     let ttl_s = if ttl_s == 0 { default_ttl_s } else { ttl_s };
-    let tenant = approvals.control_cache.tenant(&action.tenant)?;
     let command = ChangeTargetsV1 {
         actor: actor_keys(&tenant, &action.agent),
         named_user,
@@ -199,7 +212,7 @@ async fn approve(
         tenant: action.tenant.clone(),
         decision: id,
         target: Some(target),
-        scope: Some(review::scope_of(action)),
+        scope: Some(scope_of(action)),
         body_state: None,
         count: None,
         approver: Some(request.approver.clone()),
@@ -366,7 +379,7 @@ impl PendingView {
                     && let Some(position) = keyed_targets.ids.iter().position(|digest| *digest == self.digest)
                 {
                     view.target = attributes.analysis.targets.get(position).cloned();
-                    view.scope = Some(review::scope_of(action));
+                    view.scope = Some(scope_of(action));
                     view.body_state = None;
                 }
             }

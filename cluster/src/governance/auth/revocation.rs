@@ -15,7 +15,7 @@ use crate::control::state::ControlCommandV1;
 use crate::control::state::authors::Item;
 use crate::control::state::revoked_changes::{AuthoredItems, AuthoredQuery, credential_ids, find_items, is_in_effect};
 use crate::control::state::view::ControlView;
-use crate::governance::approvals::targets::authored;
+use crate::governance::approvals::{self, targets};
 use crate::replicas::control_sync::backup_check::{AwaitBackupRequestV1, await_backup};
 
 /// Builds the response to a committed revocation, after removing the revoked credentials' items if `spec`
@@ -67,8 +67,13 @@ pub(super) async fn complete(
         changes.items = removed;
     }
 
-    // Approved targets are stored in the partitions, so they are found and revoked separately.
-    changes.items.extend(Box::pin(authored::find_items(&auth.approvals, caller, authors, spec.remove_changes)).await?);
+    // Approvals and approved targets are stored in the partitions, so they are found and removed separately.
+    changes.items.extend(
+        Box::pin(approvals::authored::find_items(&auth.approvals, caller, &authors, spec.remove_changes)).await?,
+    );
+    changes
+        .items
+        .extend(Box::pin(targets::authored::find_items(&auth.approvals, caller, authors, spec.remove_changes)).await?);
     // List removed items first. Within each part, the items that grant access come first.
     changes.items.sort_by_key(|item| (item.state != RemovalState::Removed, !item.grants_access));
 

@@ -28,7 +28,7 @@ impl ApprovalStatus {
         match approval.state {
             ApprovalState::Pending if approval.until_ns <= now_ns => Self::Unanswered,
             ApprovalState::Pending => Self::Pending,
-            ApprovalState::Expired if approval.review_leaf_index == 0 => Self::Unanswered,
+            ApprovalState::Expired if !approval.is_complete() => Self::Unanswered,
             _ => Self::Resolved,
         }
     }

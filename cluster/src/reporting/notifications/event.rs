@@ -269,7 +269,9 @@ impl EventFormatter<'_> {
                 format!("The approval of {action} for {agent} expired unanswered")
             }
             (EventType::ApprovalExpired, _) => format!("The approval of {action} for {agent} has expired"),
-            (EventType::ApprovalDecided, _) => format!("The approval of {action} for {agent} was {outcome}"),
+            (EventType::ApprovalDecided, _) => {
+                format!("The approval of {action} for {agent} was {}", outcome.replace('-', " "))
+            }
             (EventType::AgentQuarantined, _) => format!("{agent} was quarantined"),
             (EventType::AgentTerminated, _) => format!("{agent} was terminated when it requested {action}"),
             (EventType::AgentReleased, _) => format!("{agent} was released"),

@@ -13,7 +13,7 @@ use nethical_ledger::approval::ApprovalKey;
 use nethical_ledger::delivery::NoticeKind;
 use nethical_protocol::api::EventType;
 use nethical_protocol::control::LimitKind;
-use nethical_protocol::decision::{AgentStatus, ApprovalState, Obligation, Verdict};
+use nethical_protocol::decision::{AgentStatus, ApprovalEvent, Obligation, Verdict};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{GroupId, KeyedId, LimitNumber, Slot};
 use nethical_protocol::topology::Topology;
@@ -233,7 +233,7 @@ async fn topics_of(reader: &AuditReader, view: &ControlView, leaf: &LeafV1) -> R
         }
         LeafEvent::HoldPlaced(_) => EventType::AgentQuarantined,
         LeafEvent::HoldLifted(hold) if hold.missing_approvers == 0 => EventType::AgentReleased,
-        LeafEvent::ApprovalDecided(decided) if decided.state == ApprovalState::Expired as u8 => {
+        LeafEvent::ApprovalDecided(decided) if decided.event == ApprovalEvent::Expired as u8 => {
             EventType::ApprovalExpired
         }
         LeafEvent::ApprovalDecided(_) => EventType::ApprovalDecided,

@@ -52,6 +52,7 @@ fn decode_as_every_type(bytes: &[u8]) {
         ReportRequestV1, AlarmsRequestV1, FsckRequestV1, TiersRequestV1, ErasuresRequestV1,
         crate::governance::approvals::messages::TargetsRequestV1,
         crate::governance::approvals::messages::ChangeTargetsRequestV1,
+        crate::governance::approvals::messages::AuthoredApprovalsRequestV1,
         crate::governance::approvals::messages::AuthoredTargetsRequestV1,
         crate::governance::erasure::messages::CountRecordsRequestV1,
         crate::governance::quota::messages::MergeLeasesRequestV1,

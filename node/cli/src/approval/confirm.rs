@@ -8,13 +8,14 @@ use nethical_protocol::ids::DecisionId;
 use crate::connect::endpoint::EndpointArgs;
 
 /// The ways to answer an approval request.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// Approves the action and its addresses.
     Approve,
-    ApproveOnce,
+    /// Approves the action and its addresses.
+    ApproveAndRemember,
     AlwaysAllow,
     Deny,
+    Withdraw,
 }
 
 /// Calls `operation`, which gives `answer` to the approval request `id`.
@@ -36,9 +37,10 @@ pub(super) async fn send<O: Operation>(
 /// `view` is `None` if the request was not fetched.
 fn describe_change(answer: Answer, id: DecisionId, view: Option<&ApprovalView>) -> String {
     let verb = match answer {
-        Answer::Approve | Answer::ApproveOnce => "Approve",
+        Answer::Approve | Answer::ApproveAndRemember => "Approve",
         Answer::AlwaysAllow => "Always allow",
         Answer::Deny => "Deny",
+        Answer::Withdraw => "Withdraw the answer to",
     };
     let change = match view.and_then(|view| view.summary.as_ref()) {
         Some(summary) => format!("{verb} \"{}\" (request {id})", summary.text),
@@ -46,7 +48,9 @@ fn describe_change(answer: Answer, id: DecisionId, view: Option<&ApprovalView>) 
     };
 
     let addresses = match (answer, view) {
-        (Answer::Approve, Some(view)) => view.addresses_to_remember().map(|target| &target.object).join(", "),
+        (Answer::ApproveAndRemember, Some(view)) => {
+            view.addresses_to_remember().map(|target| &target.object).join(", ")
+        }
         (Answer::AlwaysAllow, Some(view)) => {
             view.targets.iter().filter(|target| target.is_address()).map(|target| &target.object).join(", ")
         }

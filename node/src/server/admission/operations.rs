@@ -14,8 +14,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use nethical_env::keyed_semaphore::{KeyedPermit, KeyedSemaphore};
 use nethical_protocol::api::{
-    ActivatePolicy, CheckPolicy, GetApproval, GetBackup, GetRawLeaves, GetStatus, ListApprovals, ListEntries,
-    Operation, PutPolicy, ReplayPolicy, RevokeKey, RevokeTarget, RollbackPolicy, Route, StorePolicy,
+    ActivatePolicy, CancelApproval, CheckPolicy, GetApproval, GetBackup, GetRawLeaves, GetStatus, ListApprovals,
+    ListEntries, Operation, PutPolicy, ReplayPolicy, RevokeKey, RevokeTarget, RollbackPolicy, Route, StorePolicy,
 };
 use nethical_protocol::control::caller::{Caller, Permission};
 use nethical_protocol::error::{Code, Problem};
@@ -42,6 +42,8 @@ enum Class {
     ApprovalLists,
     ApprovalReads,
     ApprovalAnswers,
+    /// Requesters that read or cancel their approvals, and must not delay the approvers.
+    OwnApprovals,
     /// Reads of audit records in bulk, which can take seconds.
     Searches,
     PolicyTests,
@@ -63,7 +65,8 @@ impl Class {
             (is_in(&[GetStatus::ROUTE]), Some(Self::AgentStatus)),
             (is_in(&[GetBackup::ROUTE]), Some(Self::BackupStatus)),
             (is_in(&[ListApprovals::ROUTE]), Some(Self::ApprovalLists)),
-            (is_in(&[GetApproval::ROUTE]), Some(Self::ApprovalReads)),
+            (is_in(&[GetApproval::ROUTE]) && caller.role.has_permission(Permission::Review), Some(Self::ApprovalReads)),
+            (is_in(&[GetApproval::ROUTE, CancelApproval::ROUTE]), Some(Self::OwnApprovals)),
             (needs(Permission::Approve), Some(Self::ApprovalAnswers)),
             (is_in(&[ListEntries::ROUTE, GetRawLeaves::ROUTE]), Some(Self::Searches)),
             (is_in(&[CheckPolicy::ROUTE, ReplayPolicy::ROUTE]), Some(Self::PolicyTests)),

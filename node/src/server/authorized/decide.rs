@@ -309,9 +309,7 @@ impl Authorized {
         action.cost = std::mem::take(&mut action.cost).into_iter().map(Cost::counted).collect::<Result<_, _>>()?;
         check(action)?;
 
-        let has_reservation = action.cost.iter().any(|cost| cost.ttl_s > 0);
-        action.owner =
-            if has_reservation { self.caller.reservation_owner().unwrap_or_default() } else { String::new() };
+        action.owner = self.caller.owner_identity().unwrap_or_default();
         self.check_agent(action)?;
         action.user = extract_user(&action.context_json)?;
         // The result of a self-reported action stays self-reported, whoever submits it.

@@ -15,8 +15,8 @@ use nethical_analysis::detect::redact::{Mode, Redactor};
 use nethical_analysis::summary;
 use nethical_analysis::text::normalise::Form;
 use nethical_protocol::api::{
-    ActionSummary, ApprovalList, ApprovalView, ApprovedTarget, EntryPage, EntryView, Explanation, NewTargets,
-    TaintSource, Target, TargetList,
+    ActionSummary, ApprovalList, ApprovalView, ApprovedTarget, ChangedField, EntryPage, EntryView, Explanation,
+    NewTargets, TaintSource, Target, TargetList,
 };
 use nethical_protocol::control::Redaction;
 use nethical_protocol::json::Json;
@@ -38,13 +38,23 @@ pub fn response(response: &mut dyn Any) {
     } else if let Some(ApprovalList { approvals, .. }) = response.downcast_mut() {
         approvals.iter_mut().for_each(|approval| self::response(approval));
     } else if let Some(ApprovalView {
-        action: stored_action, summary, source, targets, remembered, user_message, ..
+        action: stored_action,
+        summary,
+        source,
+        targets,
+        remembered,
+        user_message,
+        changes,
+        ..
     }) = response.downcast_mut()
     {
         stored_action.iter_mut().for_each(mask_action);
         mask_summaries(summary, source);
         targets.iter_mut().for_each(mask_target);
         mask_approved_targets(remembered);
+        for change in changes {
+            mask_change(change);
+        }
         *user_message = user_message.as_deref().map(|message| mask_text(message, Form::Plain));
     } else if let Some(TargetList { targets, .. }) = response.downcast_mut() {
         mask_approved_targets(targets);
@@ -67,6 +77,17 @@ fn mask_summaries(action_summary: &mut Option<ActionSummary>, source: &mut Optio
 
 fn mask_text(plain: &str, form: Form) -> String {
     Redactor::new(&DETECTORS, Redaction::Standard, Mode::Review).redact(plain, form).0.into_owned()
+}
+
+/// Masks the values of a changed field. They are masked under the field's name, which can mark them as personal.
+fn mask_change(change: &mut ChangedField) {
+    let name = serde_json::Value::from(change.field.rsplit('.').next().unwrap_or_default()).to_string();
+    for value in change.before.iter_mut().chain(&mut change.after) {
+        let masked = mask_text(&format!("{{{name}:{value}}}"), Form::Json);
+        let members: BTreeMap<String, Box<RawValue>> = serde_json::from_str(&masked).unwrap_or_default();
+        *value = members.values().next().map_or("null", |member| member.get()).to_owned();
+    }
+    change.field = mask_text(&change.field, Form::Plain);
 }
 
 fn mask_approved_targets(approved: &mut [ApprovedTarget]) {
@@ -105,6 +126,16 @@ mod tests {
         let mut shown: ApprovalView = serde_json::from_str(json).expect("an approval");
         response(&mut shown);
         assert_eq!(shown.user_message.as_deref(), Some("Write to [EMAIL_ADDRESS]@example.com"));
+    }
+
+    #[test]
+    fn the_changes_of_an_approval_are_masked() {
+        let json = r#"{"id": "2.1.1", "state": "pending", "reasons": [], "opened_at_ns": 1, "expires_at_ns": 2,
+            "changes": [{"field": "args.to", "before": "\"ann@example.com\"", "after": "900"}]}"#;
+        let mut shown: ApprovalView = serde_json::from_str(json).expect("an approval");
+        response(&mut shown);
+        assert_eq!(shown.changes[0].before.as_deref(), Some(r#""[EMAIL_ADDRESS]@example.com""#));
+        assert_eq!(shown.changes[0].after.as_deref(), Some("900"));
     }
 
     #[test]

@@ -136,6 +136,7 @@ fn peer_decoders() -> Vec<Decoder> {
         agents::messages::CheckHomesRequestV1,
         agents::messages::NamesRequestV1,
         approvals::messages::ApprovalsRequestV1,
+        approvals::messages::AuthoredApprovalsRequestV1,
         approvals::messages::AuthoredTargetsRequestV1,
         approvals::messages::ChangeTargetsRequestV1,
         approvals::messages::HookEventRequestV1,

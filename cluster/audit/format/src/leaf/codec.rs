@@ -126,7 +126,7 @@ layout!(QuotaLeaf: limit, cap, remaining, reset_ns, flags);
 layout!(HoldLeaf: request, slot, tenant, agent, effect, ttl_ns, status, epoch, missing_approvers, approver);
 layout!(ReservationLeaf: slot, tenant, agent, decision_leaf_index, outcome, content_mac, source, estimated, costs,
     quota, user);
-layout!(ApprovalLeaf: slot, tenant, agent, decision_leaf_index, state, digest, approver, user);
+layout!(ApprovalLeaf: slot, tenant, agent, decision_leaf_index, event, digest, approver, user);
 layout!(RepeatedDenialsLeaf: slot, tenant, agent, decision_leaf_index, count, user);
 layout!(NoticeLeaf: slot, tenant, agent, decision_leaf_index, partition, kind, number, amount, bound);
 layout!(ErasedLeaf: tenant, subject, below_generation);

@@ -152,7 +152,7 @@ fn approval() -> ApprovalLeaf {
         tenant: id(3),
         agent: id(4),
         decision_leaf_index: 5,
-        state: 2,
+        event: 2,
         digest: id(6),
         approver: id(7),
         user: id(8),
@@ -166,9 +166,9 @@ fn approval_hex() -> String {
 }
 
 #[test]
-fn an_approval_that_is_still_pending_or_was_used_has_no_leaf_of_its_own() {
+fn the_opening_or_use_of_an_approval_has_no_leaf_of_its_own() {
     let leaf = LeafV1 { event: LeafEvent::ApprovalDecided(approval()), ..sample() };
-    for (state, fits) in [(0, false), (1, true), (3, true), (4, false)] {
+    for (state, fits) in [(0, false), (1, true), (3, true), (4, false), (10, true), (11, false)] {
         let mut bytes = leaf.encode();
         bytes[HEADER_BYTES + 42] = state;
         assert_eq!(LeafV1::decode(&bytes).is_ok(), fits, "state {state}");

@@ -8,7 +8,7 @@ use rkyv::rancor::Error;
 
 use nethical_analysis::detect::taxonomy;
 use nethical_audit::leaf::{ChargeLeaf, LeafEvent, LeafV1, reason};
-use nethical_protocol::decision::ApprovalState;
+use nethical_protocol::decision::ApprovalEvent;
 use nethical_protocol::taxonomy::Classification;
 
 use super::HOUR_NS;
@@ -241,8 +241,8 @@ impl Table {
                 }
             }
             LeafEvent::DenialsRepeated(repeats) => counts.decisions = counts.decisions.saturating_add(repeats.count),
-            LeafEvent::ApprovalDecided(decided) if decided.state <= ApprovalState::Expired as u8 => {
-                counts.approvals[usize::from(decided.state)] += 1;
+            LeafEvent::ApprovalDecided(decided) if decided.event <= ApprovalEvent::Expired as u8 => {
+                counts.approvals[usize::from(decided.event)] += 1;
             }
             _ => {}
         }

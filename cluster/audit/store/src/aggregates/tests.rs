@@ -167,8 +167,16 @@ fn close_reservation(step: u64, decision_leaf_index: u64) -> (LeafEvent, Count) 
             let state = 1 + (step % 3) as u8;
             let digest = KeyedId::NONE;
             let approver = KeyedId::NONE;
-            let decided =
-                ApprovalLeaf { slot, tenant, agent, decision_leaf_index, state, digest, approver, user: user_of(step) };
+            let decided = ApprovalLeaf {
+                slot,
+                tenant,
+                agent,
+                decision_leaf_index,
+                event: state,
+                digest,
+                approver,
+                user: user_of(step),
+            };
             (LeafEvent::ApprovalDecided(decided), ([0; 5], [0, 1, 2, 3].map(|at| u64::from(at == state)), 0))
         }
         _ => {

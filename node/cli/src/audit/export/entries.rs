@@ -67,8 +67,12 @@ pub fn all() -> Vec<EntryView> {
             entry(leaf_index, "decision", Some(decision(leaf_index, "block", 1_000, "")), None, Some(state))
         });
     let hold = json!({ "scope": "agent", "tenant": "airline", "agent": "agent-7", "effect": "block", "reason": "ticket 4711", "ttl_s": 0 });
-    let review_body =
-        |approves: bool| Some(json!({ "approves": approves, "approver": "Maria", "reason": "as agreed" }));
+    let answer = |leaf_index: u64, outcome: &str| {
+        let body = json!({ "approves": outcome == "approved", "approver": "Maria", "reason": "as agreed" });
+        let mut answer = entry(leaf_index, "approval-decided", None, Some(body), None);
+        answer.details.outcome = Some(outcome.to_owned());
+        answer
+    };
     let settled = r#"{ "decision": "3.1.0", "charged": { "usd_micros": 5 } }"#;
     let settled = serde_json::from_str(settled).expect("details");
     let others = vec![
@@ -77,8 +81,8 @@ pub fn all() -> Vec<EntryView> {
         entry(44, "hold-lifted", None, None, Some(BodyState::Erased)),
         entry(45, "era-opened", None, None, None),
         EntryView { details: settled, ..entry(46, "reservation-ended", None, None, None) },
-        entry(47, "approval-decided", None, review_body(true), None),
-        entry(48, "approval-decided", None, review_body(false), None),
+        answer(47, "approved"),
+        answer(48, "denied"),
         entry(49, "approval-decided", None, None, None),
         entry(50, "denials-repeated", None, None, None),
         entry(51, "subjects-erased", None, None, None),

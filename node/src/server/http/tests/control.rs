@@ -234,7 +234,7 @@ async fn every_hold_approval_and_report_route_calls_the_service() {
             json!({ "approver": "ann", "ttl_s": 60 }),
             "ApproveAction approver: \"ann\", reason: \"\", ttl_s: 60",
         ),
-        ("POST", "/v1/approvals/2.1.42/approve", json!({ "once": true }), "ApproveAction once: true"),
+        ("POST", "/v1/approvals/2.1.42/approve", json!({ "remember": true }), "ApproveAction remember: true"),
         ("GET", "/v1/approved-targets?tenant=t&proposed=true", Value::Null, "ListTargets proposed: true"),
         ("POST", "/v1/approved-targets/2-ab/accept", json!({ "ttl_s": 60 }), "AcceptTarget ttl_s: 60"),
         ("DELETE", "/v1/approved-targets/2-ab", Value::Null, "RevokeTarget id: \"2-ab\""),

@@ -43,9 +43,8 @@ pub(super) fn check_reservation(reservation: &ReservationLeaf) -> Result<(), Lea
 }
 
 pub(super) fn check_approval(approval: &ApprovalLeaf) -> Result<(), LeafError> {
-    // The valid states are approved, denied, expired and closed. The state "used" is not valid
-    // here, because the decision that uses an approval records that use in its own leaf.
-    check_range("state", matches!(approval.state, 1..=3 | 5))
+    // The events "opened" (0) and "used" (4) are recorded in the leaves of decisions instead.
+    check_range("event", matches!(approval.event, 1..=3 | 5..=10))
 }
 
 pub(super) fn check_notice(notice: &NoticeLeaf) -> Result<(), LeafError> {

@@ -4,7 +4,7 @@
 //! `docs/reference/audit.md` contains the same tables, so update both together.
 
 use nethical_protocol::api::EntryView;
-use nethical_protocol::decision::{Decision, Verdict};
+use nethical_protocol::decision::{ApprovalEvent, Decision, Verdict};
 
 /// The id that means "Other" in every OCSF enum. A value with this id uses Nethical's own term as
 /// its caption (display name).
@@ -85,12 +85,14 @@ pub fn verdict_outcome(verdict: Verdict) -> (EnumValue, EnumValue) {
 /// Returns the `action_id` and `disposition_id` for an entry in which a person approved or denied
 /// an action. Returns `None` for any other entry.
 pub fn approval_outcome(entry: &EntryView) -> Option<(EnumValue, EnumValue)> {
-    let approves = entry.body.as_ref().filter(|_| entry.kind == "approval-decided")?.get("approves")?.as_bool()?;
-    Some(if approves {
-        (enum_value(1, "Allowed"), enum_value(8, "Approved"))
-    } else {
-        (enum_value(2, "Denied"), enum_value(25, "Rejected"))
-    })
+    let outcome = entry.details.outcome.as_deref().filter(|_| entry.kind == "approval-decided")?;
+    match ApprovalEvent::from_word(outcome)? {
+        ApprovalEvent::Approved | ApprovalEvent::PartlyApproved | ApprovalEvent::Confirmed => {
+            Some((enum_value(1, "Allowed"), enum_value(8, "Approved")))
+        }
+        ApprovalEvent::Denied | ApprovalEvent::Declined => Some((enum_value(2, "Denied"), enum_value(25, "Rejected"))),
+        _ => None,
+    }
 }
 
 /// Returns the `status_id`: Success for `allow` and `restrict`, Failure for `block` and
