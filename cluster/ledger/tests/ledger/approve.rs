@@ -1,15 +1,55 @@
-//! Tests of approvals against a simple model, which is a list of all approval requests with their
-//! agents, actions and answers.
+//! Tests of approvals against a simple model, which lists all approval requests with the people who have
+//! answered them.
 
-use nethical_ledger::command::{ApprovalDecisionV1, HeaderV1, VerdictOrAllow};
+use std::collections::{BTreeMap, BTreeSet};
+
+use nethical_ledger::command::{
+    ApprovalChangeV1, ApprovalTermsV1, DecideV1, HeaderV1, VerdictOrAllow, credential_hash,
+};
+use nethical_ledger::ledger::ExpiredKindV1;
 use nethical_ledger::outcome::{OutcomeV1, ReasonV1};
 use nethical_protocol::control::ControlUpdate;
-use nethical_protocol::decision::Verdict;
+use nethical_protocol::decision::{ApprovalEvent, ApprovalState, Verdict};
+use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{APPROVAL_RETENTION_S, APPROVALS_PENDING_PER_USER_MAX, APPROVALS_PER_USER_HOUR_MAX};
-use nethical_protocol::tables::Table;
 use proptest::prelude::*;
 
-use crate::bench::{Bench, SECOND_NS, id};
+use crate::bench::{Bench, SECOND_NS, approver, id};
+
+const AGENTS: [&str; 2] = ["a", "b"];
+/// Each action, with the number of people that each of its rules requires.
+const ACTIONS: [(&str, &[u8]); 4] = [("read", &[1]), ("wire", &[2]), ("send", &[1, 1]), ("drop", &[2, 1])];
+/// Each person, with the set of rules that they are eligible for.
+const PEOPLE: [(&str, u8); 4] = [("ann", 0b01), ("ben", 0b01), ("cy", 0b10), ("di", 0b11)];
+const HOUR_NS: u64 = 3_600 * SECOND_NS;
+
+#[derive(Debug, Clone, Copy)]
+enum Step {
+    /// Submits an action. A hold may block it, and the caller may expect its newest approval.
+    Submit {
+        agent: usize,
+        action: usize,
+        ttl_s: u32,
+        is_blocked: bool,
+        expects: bool,
+    },
+    /// Changes one of the newest approvals in the name of a person.
+    Change {
+        age: usize,
+        person: usize,
+        change: Change,
+    },
+    ActivatePolicy,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Change {
+    Approve,
+    Deny,
+    Withdraw,
+    RevokeCredential,
+    Cancel,
+}
 
 /// An approval in the model.
 struct ModelApproval {
@@ -17,106 +57,212 @@ struct ModelApproval {
     action: usize,
     leaf_index: u64,
     at_ns: u64,
+    ttl_ns: u64,
     until_ns: u64,
-    /// The first answer that an approver gave, if any.
-    approved: Option<bool>,
-    is_used: bool,
+    /// For each rule, the people who count for it.
+    approved_by: Vec<BTreeSet<usize>>,
+    denied_by: BTreeSet<usize>,
+    withdrawn_by: Option<usize>,
+    end: Option<ApprovalState>,
 }
 
-const AGENTS: [&str; 3] = ["a", "b", "c"];
-const ACTIONS: [&str; 3] = ["wire", "read", "send"];
-
 impl ModelApproval {
-    fn is_over(&self, now_ns: u64) -> bool {
-        now_ns >= self.until_ns
+    fn has_enough_approvers(&self) -> bool {
+        self.approved_by.iter().zip(ACTIONS[self.action].1).all(|(people, count)| people.len() >= usize::from(*count))
     }
 
-    fn is_forgotten(&self, now_ns: u64) -> bool {
-        now_ns >= self.until_ns + APPROVAL_RETENTION_S * SECOND_NS
+    fn state(&self, now_ns: u64) -> ApprovalState {
+        match self.end {
+            Some(state) => state,
+            None if !self.denied_by.is_empty() => ApprovalState::Denied,
+            None if now_ns >= self.until_ns => ApprovalState::Expired,
+            None if self.has_enough_approvers() => ApprovalState::Approved,
+            None => ApprovalState::Pending,
+        }
     }
+
+    fn is_live(&self, now_ns: u64) -> bool {
+        self.end.is_none() && now_ns < self.until_ns
+    }
+
+    fn is_stored(&self, now_ns: u64) -> bool {
+        now_ns < self.until_ns + APPROVAL_RETENTION_S * SECOND_NS
+    }
+
+    fn finish(&mut self, state: ApprovalState, now_ns: u64) {
+        self.end = Some(state);
+        self.until_ns = self.until_ns.min(now_ns + APPROVAL_RETENTION_S * SECOND_NS);
+    }
+
+    /// Removes the approvals of the selected people, and returns whether there were any.
+    fn remove_approvers(&mut self, is_selected: impl Fn(usize) -> bool) -> bool {
+        let has_any = self.approved_by.iter().flatten().any(|person| is_selected(*person));
+        for people in &mut self.approved_by {
+            people.retain(|person| !is_selected(*person));
+        }
+        has_any
+    }
+
+    /// Applies a change, and returns whether it has an effect.
+    fn apply(&mut self, change: Change, person: usize, now_ns: u64) -> bool {
+        if !self.is_live(now_ns) {
+            return false;
+        }
+        let has_effect = match change {
+            Change::Approve => self.denied_by.iter().all(|other| *other == person) && self.approve(person, now_ns),
+            Change::Deny => {
+                self.remove_approvers(|_| true);
+                self.denied_by.insert(person)
+            }
+            Change::Withdraw if self.withdrawn_by == Some(person) => false,
+            Change::Withdraw => {
+                self.denied_by.remove(&person)
+                    || self.remove_approvers(|other| other == person)
+                    || self.remove_approvers(|_| true)
+            }
+            Change::RevokeCredential => self.remove_approvers(|other| other == person),
+            Change::Cancel if self.denied_by.is_empty() => {
+                self.finish(ApprovalState::Cancelled, now_ns);
+                true
+            }
+            Change::Cancel => false,
+        };
+        if has_effect {
+            self.withdrawn_by = (change == Change::Withdraw).then_some(person);
+        }
+        has_effect
+    }
+
+    fn approve(&mut self, person: usize, now_ns: u64) -> bool {
+        let mut counts = false;
+        for (rule, count) in ACTIONS[self.action].1.iter().enumerate() {
+            if PEOPLE[person].1 >> rule & 1 == 1 && self.approved_by[rule].len() < usize::from(*count) {
+                counts |= self.approved_by[rule].insert(person);
+            }
+        }
+        if counts {
+            self.denied_by.clear();
+        }
+        if counts && self.has_enough_approvers() {
+            self.until_ns = self.until_ns.max(now_ns + self.ttl_ns.min(HOUR_NS));
+        }
+        counts
+    }
+}
+
+fn any_step() -> impl Strategy<Value = (u64, Step)> {
+    let wait_ns = prop_oneof![16 => Just(0), 8 => 0..3 * SECOND_NS, 1 => 0..4_000 * SECOND_NS];
+    let ttl_s = prop_oneof![1..10u32, 1..4_000u32, Just(2_000_000)];
+    let submit =
+        (0..AGENTS.len(), 0..ACTIONS.len(), ttl_s, prop::bool::weighted(0.1), prop::bool::weighted(0.3)).prop_map(
+            |(agent, action, ttl_s, is_blocked, expects)| Step::Submit { agent, action, ttl_s, is_blocked, expects },
+        );
+    let change = prop_oneof![
+        12 => Just(Change::Approve),
+        1 => Just(Change::Deny),
+        4 => Just(Change::Withdraw),
+        1 => Just(Change::RevokeCredential),
+        1 => Just(Change::Cancel),
+    ];
+    let change =
+        (0..6usize, 0..PEOPLE.len(), change).prop_map(|(age, person, change)| Step::Change { age, person, change });
+    (wait_ns, prop_oneof![20 => submit, 30 => change, 1 => Just(Step::ActivatePolicy)])
+}
+
+fn escalation(bench: &Bench, agent: &str, action: usize, ttl_s: u32) -> DecideV1 {
+    let (name, required) = ACTIONS[action];
+    let mut decide = bench.decision(agent);
+    decide.evaluation.verdict = VerdictOrAllow(Verdict::Escalate);
+    // A denial then does not raise the risk score.
+    decide.evaluation.by_business_rule = true;
+    decide.review.digest = id(name);
+    decide.review.ttl_s = ttl_s;
+    let people = [id("noor"), KeyedId::NONE];
+    decide.review.terms = Some(Box::new(ApprovalTermsV1 { required: required.to_vec(), owner: None, people }));
+    decide
 }
 
 fn has_capacity(approvals: &[ModelApproval], agent: usize, now_ns: u64) -> bool {
     let of_agent = || approvals.iter().filter(|one| one.agent == agent);
-    let pending = of_agent().filter(|one| one.approved.is_none() && !one.is_over(now_ns)).count();
-    let recent = of_agent().filter(|one| now_ns - one.at_ns < 3_600 * SECOND_NS).count();
+    let pending = of_agent().filter(|one| one.state(now_ns) == ApprovalState::Pending).count();
+    let recent = of_agent().filter(|one| now_ns - one.at_ns < HOUR_NS).count();
     pending < APPROVALS_PENDING_PER_USER_MAX && recent < APPROVALS_PER_USER_HOUR_MAX
-}
-
-/// A test step: the time to wait, the kind of step, the agent, the action, which approval to answer,
-/// and the time to live.
-type Step = (u64, u8, usize, usize, usize, u32);
-
-fn any_step() -> impl Strategy<Value = Step> {
-    let wait_ns = prop_oneof![8 => Just(0), 6 => 0..3 * SECOND_NS, 2 => 0..4_000 * SECOND_NS];
-    (
-        wait_ns,
-        0..100u8,
-        0..AGENTS.len(),
-        0..ACTIONS.len(),
-        any::<usize>(),
-        prop_oneof![1..10u32, 1..4_000u32, Just(2_000_000)],
-    )
 }
 
 /// Submits an action, and compares the result with the model.
 fn submit(bench: &mut Bench, approvals: &mut Vec<ModelApproval>, step: Step) {
-    let (_, what, agent, action, _, ttl_s) = step;
-    let mut decide = bench.decision(AGENTS[agent]);
-    decide.evaluation.verdict = VerdictOrAllow(Verdict::Escalate);
-    decide.review.digest = id(ACTIONS[action]);
-    decide.review.ttl_s = ttl_s;
-    // In some steps, a hold (kill switch) blocks the action.
-    let is_blocked = what % 9 == 0;
+    let Step::Submit { agent, action, ttl_s, is_blocked, expects } = step else { return };
     if is_blocked {
         bench.apply(HeaderV1::PlaceHold(bench.hold_command(AGENTS[agent], Default::default(), 0)));
-        decide.agent_version = bench.ledger.agent_version(&decide.actor);
     }
-    // Advance the ledger's clock first, so that the next audit record belongs to this command and
-    // not to an expiring approval.
-    bench.apply(HeaderV1::Tick);
+    let now_ns = bench.now_ns;
+    let newest = approvals.iter().rposition(|one| one.agent == agent && one.action == action);
+    let live = newest.filter(|at| approvals[*at].is_live(now_ns));
+    let state = live.map(|at| approvals[at].state(now_ns));
+    let mut decide = escalation(bench, AGENTS[agent], action, ttl_s);
+    decide.review.expected = newest.filter(|_| expects).map(|at| approvals[at].leaf_index);
+    let has_final_answer = decide.review.expected.is_some() && live.is_none();
+
     let leaf_index = bench.ledger.leaf_count();
-    let at_ns = bench.now_ns;
     let decided = bench.decide(decide);
-    let is_same = |one: &ModelApproval| one.agent == agent && one.action == action && !one.is_forgotten(at_ns);
-    let live = approvals.iter().rposition(is_same).filter(|at| {
-        let one = &approvals[*at];
-        !one.is_over(at_ns) && !one.is_used
-    });
-    let answer = live.map(|at| approvals[at].approved);
-    assert_eq!(decided.verdict.is_allowed(), answer == Some(Some(true)) && !is_blocked, "{decided:?}");
-    let is_denied = decided.reasons.iter().any(|reason| matches!(reason, ReasonV1::ApprovalDenied(_)));
-    assert_eq!(is_denied, answer == Some(Some(false)), "{decided:?}");
-    let is_shared =
-        live.is_some_and(|at| decided.reasons.contains(&ReasonV1::ApprovalPending(approvals[at].leaf_index)));
-    assert_eq!(is_shared, answer == Some(None) && !is_blocked, "{decided:?}");
-    let opened = decided.reasons.iter().any(|reason| matches!(reason, ReasonV1::ApprovalOpened(_)));
-    assert_eq!(opened, live.is_none() && !is_blocked && has_capacity(approvals, agent, at_ns), "{decided:?}");
-    if let Some(at) = live.filter(|_| decided.verdict.is_allowed()) {
-        approvals[at].is_used = true;
-        approvals[at].until_ns = approvals[at].until_ns.min(at_ns + APPROVAL_RETENTION_S * SECOND_NS);
+    let is_opened = decided.reasons.iter().any(|reason| matches!(reason, ReasonV1::ApprovalOpened(_)));
+    let expected = match state {
+        _ if is_blocked || has_final_answer => Verdict::Block,
+        Some(ApprovalState::Approved) => Verdict::Allow,
+        Some(ApprovalState::Denied) => Verdict::Block,
+        None if !has_capacity(approvals, agent, now_ns) => Verdict::Block,
+        _ => Verdict::Escalate,
+    };
+    assert_eq!(
+        (decided.verdict, is_opened),
+        (expected, expected == Verdict::Escalate && live.is_none()),
+        "{decided:?}"
+    );
+
+    if let Some(at) = live.filter(|_| expected == Verdict::Allow) {
+        approvals[at].finish(ApprovalState::Used, now_ns);
     }
-    if opened {
-        let until_ns = at_ns + u64::from(ttl_s) * SECOND_NS;
-        let approved = None;
-        let is_used = false;
-        approvals.push(ModelApproval { agent, action, leaf_index, at_ns, until_ns, approved, is_used });
+    if is_opened {
+        let ttl_ns = u64::from(ttl_s) * SECOND_NS;
+        approvals.push(ModelApproval {
+            agent,
+            action,
+            leaf_index,
+            at_ns: now_ns,
+            ttl_ns,
+            until_ns: now_ns + ttl_ns,
+            approved_by: vec![BTreeSet::new(); ACTIONS[action].1.len()],
+            denied_by: BTreeSet::new(),
+            withdrawn_by: None,
+            end: None,
+        });
     }
     if is_blocked {
         bench.apply(HeaderV1::LiftHold(bench.hold_command(AGENTS[agent], Default::default(), 0)));
     }
 }
 
-fn review(bench: &mut Bench, one: &mut ModelApproval, approves: bool) {
-    let outcome = bench.apply(HeaderV1::DecideApproval(bench.review(one.leaf_index, approves, "ann"))).outcome;
-    match one.approved {
-        _ if one.is_forgotten(bench.now_ns) => assert_eq!(outcome, OutcomeV1::NoApproval),
-        Some(first) if first == approves => assert!(matches!(outcome, OutcomeV1::Duplicate { .. }), "{outcome:?}"),
-        None if !one.is_over(bench.now_ns) => {
-            assert!(matches!(outcome, OutcomeV1::Reviewed(_)), "{outcome:?}");
-            one.approved = Some(approves);
-        }
-        _ => assert!(matches!(outcome, OutcomeV1::Conflict { .. }), "{outcome:?}"),
+/// Requests a change, and compares the result with the model.
+fn request(bench: &mut Bench, model: &mut ModelApproval, person: usize, change: Change) {
+    let (name, eligible_for) = PEOPLE[person];
+    let command = match change {
+        Change::Approve => ApprovalChangeV1::Approve { approver: approver(name), eligible_for, ttl_s: None },
+        Change::Deny => ApprovalChangeV1::Deny(approver(name)),
+        Change::Withdraw => ApprovalChangeV1::Withdraw { person: id(name) },
+        Change::RevokeCredential => ApprovalChangeV1::WithdrawCredential(credential_hash(name)),
+        Change::Cancel => ApprovalChangeV1::Cancel,
+    };
+    let stored = |bench: &Bench| Vec::from_iter(bench.ledger.approvals().map(|(_, approval)| approval.clone()));
+    let before = stored(bench);
+    let applied = bench.apply(HeaderV1::DecideApproval(bench.change_approval(model.leaf_index, command)));
+
+    let has_effect = model.apply(change, person, bench.now_ns);
+    assert_eq!(matches!(applied.outcome, OutcomeV1::Reviewed(_)), has_effect, "{applied:?}");
+    assert_eq!(applied.leaf_index.is_some(), has_effect, "every transition has an audit record");
+    if !has_effect {
+        assert_eq!(stored(bench), before, "an invalid transition changes nothing");
+    } else if change != Change::Approve {
+        assert_ne!(model.state(bench.now_ns), ApprovalState::Approved, "the action must not run any more");
     }
 }
 
@@ -124,65 +270,110 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn an_approval_allows_its_action_once_and_approval_limits_are_enforced(
-        steps in prop::collection::vec(any_step(), 1..250),
-    ) {
+    fn an_action_runs_once_and_only_while_enough_people_approve_it(steps in prop::collection::vec(any_step(), 1..250)) {
         let mut bench = Bench::ready();
         let mut approvals: Vec<ModelApproval> = Vec::new();
-        for step in steps {
-            let (wait_ns, what, _, _, which, _) = step;
+        for (wait_ns, step) in steps {
             bench.now_ns += wait_ns;
-            let recent = (!approvals.is_empty()).then(|| approvals.len() - 1 - which % approvals.len().min(6));
-            match what {
-                0..=1 => drop(bench.apply_update(ControlUpdate::Policy { digest: [what; 32] })),
-                2..=74 => submit(&mut bench, &mut approvals, step),
-                _ => if let Some(at) = recent {
-                    review(&mut bench, &mut approvals[at], what < 93);
-                },
-            }
+            // Expiries add their audit records here, so that the next record belongs to the step.
             bench.apply(HeaderV1::Tick);
-            let known = approvals.iter().filter(|one| !one.is_forgotten(bench.now_ns)).count();
-            prop_assert_eq!(bench.ledger.approvals().count(), known);
-            prop_assert!(known <= Table::Approvals.capacity());
+            match step {
+                Step::ActivatePolicy => drop(bench.apply_update(ControlUpdate::Policy { digest: [1; 32] })),
+                Step::Submit { .. } => submit(&mut bench, &mut approvals, step),
+                Step::Change { age, person, change } => {
+                    if let Some(model) = approvals.iter_mut().rev().nth(age) {
+                        request(&mut bench, model, person, change);
+                    }
+                }
+            }
+
+            let stored = approvals.iter().filter(|one| one.is_stored(bench.now_ns));
+            let expected: BTreeMap<_, _> = stored.map(|one| (one.leaf_index, one.state(bench.now_ns))).collect();
+            let actual: BTreeMap<_, _> = bench.ledger.approvals().map(|(key, one)| (key.leaf_index, one.state)).collect();
+            prop_assert_eq!(actual, expected);
+        }
+    }
+}
+
+/// Escalates an action that one person can approve, and returns the index of its audit record and its verdict.
+fn ask(bench: &mut Bench, ttl_s: u32) -> (u64, Verdict) {
+    bench.apply(HeaderV1::Tick);
+    let leaf_index = bench.ledger.leaf_count();
+    (leaf_index, bench.decide(escalation(bench, "a", 0, ttl_s)).verdict)
+}
+
+fn approve_for(bench: &mut Bench, approval: u64, name: &str, ttl_s: Option<u32>) {
+    let change = ApprovalChangeV1::Approve { approver: approver(name), eligible_for: 1, ttl_s };
+    bench.apply(HeaderV1::DecideApproval(bench.change_approval(approval, change)));
+}
+
+#[test]
+fn a_late_answer_leaves_time_to_use_the_approval_and_an_approver_can_choose_that_time() {
+    for (ttl_s, use_s) in [(None, 10), (Some(60), 60), (Some(2), 2)] {
+        for (wait_s, verdict) in [(use_s - 1, Verdict::Allow), (use_s, Verdict::Escalate)] {
+            let mut bench = Bench::ready();
+            let (approval, _) = ask(&mut bench, 10);
+            bench.now_ns += 9 * SECOND_NS;
+            approve_for(&mut bench, approval, "ann", ttl_s);
+
+            bench.now_ns += wait_s * SECOND_NS;
+            assert_eq!(ask(&mut bench, 10).1, verdict, "{ttl_s:?}, {wait_s} s");
         }
     }
 }
 
 #[test]
-fn an_approver_can_extend_the_lifetime_of_an_approval() {
-    for (wait_s, verdict) in [(59, Verdict::Allow), (60, Verdict::Escalate)] {
-        let mut bench = Bench::ready();
-        let lease_request = |bench: &mut Bench| {
-            let mut decide = bench.decision("a");
-            decide.evaluation.verdict = VerdictOrAllow(Verdict::Escalate);
-            decide.review.ttl_s = 10;
-            bench.decide(decide).verdict
-        };
-        let approval = bench.ledger.leaf_count();
-        lease_request(&mut bench);
-        bench.apply(HeaderV1::DecideApproval(ApprovalDecisionV1 { ttl_s: 60, ..bench.review(approval, true, "ann") }));
+fn the_lifetime_of_a_withdrawn_answer_does_not_apply_to_the_next_one() {
+    let mut bench = Bench::ready();
+    let (approval, _) = ask(&mut bench, 10);
+    approve_for(&mut bench, approval, "thief", Some(86_400));
+    let revocation = ApprovalChangeV1::WithdrawCredential(credential_hash("thief"));
+    bench.apply(HeaderV1::DecideApproval(bench.change_approval(approval, revocation)));
+    approve_for(&mut bench, approval, "ann", None);
 
-        bench.now_ns += wait_s * SECOND_NS;
-        assert_eq!(lease_request(&mut bench), verdict);
+    bench.now_ns += 10 * SECOND_NS;
+    assert_eq!(ask(&mut bench, 10).1, Verdict::Escalate);
+}
+
+#[test]
+fn an_erasure_closes_an_approval_at_once_and_records_that_with_the_next_entry() {
+    let mut bench = Bench::ready();
+    let (approval, _) = ask(&mut bench, 3_600);
+    approve_for(&mut bench, approval, "ann", None);
+    bench.apply_update(ControlUpdate::Erase { tenant: id("t"), subject: id("noor") });
+    assert_eq!(ask(&mut bench, 3_600).1, Verdict::Escalate);
+
+    bench.ledger.take_expired();
+    bench.now_ns += 1;
+    bench.apply(HeaderV1::Tick);
+    let recorded = bench.ledger.take_expired();
+    let is_closure = |kind: &ExpiredKindV1| matches!(kind, ExpiredKindV1::Approval(ended) if (ended.decision, ended.event) == (approval, ApprovalEvent::Closed));
+    assert!(recorded.len() == 1 && is_closure(&recorded[0].kind), "{recorded:?}");
+}
+
+#[test]
+fn an_approval_that_ended_at_the_agents_prompt_allows_nothing_and_does_not_count_towards_any_limit() {
+    for change in
+        [ApprovalChangeV1::Confirm, ApprovalChangeV1::Decline, ApprovalChangeV1::Close { even_if_approved: false }]
+    {
+        let mut bench = Bench::ready();
+        for _ in 0..=APPROVALS_PER_USER_HOUR_MAX {
+            let (approval, verdict) = ask(&mut bench, 3_600);
+            assert_eq!(verdict, Verdict::Escalate, "{change:?}");
+            let outcome = bench.apply(HeaderV1::DecideApproval(bench.change_approval(approval, change))).outcome;
+            assert!(matches!(outcome, OutcomeV1::Reviewed(_)), "{outcome:?}");
+            let late = bench.apply(HeaderV1::DecideApproval(bench.review(approval, true, "ann"))).outcome;
+            assert!(matches!(late, OutcomeV1::Conflict { .. }), "{late:?}");
+        }
     }
 }
 
 #[test]
-fn a_closed_approval_allows_nothing_and_does_not_count_towards_any_limit() {
+fn cancelled_requests_count_towards_the_hourly_limit() {
     let mut bench = Bench::ready();
-    for _ in 0..=APPROVALS_PER_USER_HOUR_MAX {
-        let mut decide = bench.decision(AGENTS[0]);
-        decide.evaluation.verdict = VerdictOrAllow(Verdict::Escalate);
-        decide.review.digest = id(ACTIONS[0]);
-        decide.review.ttl_s = 3_600;
-        let leaf_index = bench.ledger.leaf_count();
-        let decided = bench.decide(decide);
-        assert_eq!(decided.verdict, Verdict::Escalate, "{decided:?}");
-        let approver = nethical_protocol::ids::KeyedId::NONE;
-        let close = ApprovalDecisionV1 { approver, ..bench.review(leaf_index, false, "ann") };
-        let outcome = bench.apply(HeaderV1::DecideApproval(close)).outcome;
-        assert!(matches!(&outcome, OutcomeV1::Reviewed(now) if now.state.as_str() == "closed"), "{outcome:?}");
-        let late = bench.apply(HeaderV1::DecideApproval(bench.review(leaf_index, true, "ann"))).outcome;
-        assert!(matches!(late, OutcomeV1::Conflict { .. }), "{late:?}");
+    for _ in 0..APPROVALS_PER_USER_HOUR_MAX {
+        let (approval, _) = ask(&mut bench, 3_600);
+        bench.apply(HeaderV1::DecideApproval(bench.change_approval(approval, ApprovalChangeV1::Cancel)));
     }
+    assert_eq!(ask(&mut bench, 3_600).1, Verdict::Block);
 }
