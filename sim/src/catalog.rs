@@ -150,6 +150,12 @@ pub const PLANTED: &[InjectedBug] = &[
         scenario: Some("smoke-many-users"),
     },
     InjectedBug {
+        name: "withdrawal-is-ignored",
+        description: "An approval stays usable after its approver has withdrawn it.",
+        checks: &["approval"],
+        scenario: Some("approval-survives-leader-kill"),
+    },
+    InjectedBug {
         name: "control-leaf-has-stale-revision",
         description: "The audit records of all configuration changes in one Raft entry start at the same revision.",
         checks: &["evaluation"],
@@ -460,6 +466,7 @@ pub const SOMETIMES: &[&str] = &[
     "an operation used the last known control state",
     "an outage was survived",
     "an unreachable node was replaced",
+    "an unused approval was withdrawn or denied",
     "an upgrade was finalized",
     "availability was checked during a permanent fault",
     "bodies of a segment were indexed",

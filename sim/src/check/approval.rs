@@ -2,9 +2,9 @@
 //! ARCHITECTURE.md).
 //!
 //! If the policy escalated an action and the action was allowed, its decision must reference an
-//! approval for the same action. That approval must have been created and
-//! granted earlier in the same log, and it must be unused and unexpired. An approval can be
-//! approved or denied only once. Every such answer that the cluster acknowledged must be in the
+//! approval for the same action. That approval must have been created earlier in the same log, and it
+//! must be unused and unexpired. Enough different people must have approved it, and their answers must
+//! not have been withdrawn or overruled since. Every change that the cluster acknowledged must be in the
 //! log. Identical actions must share one pending approval.
 //!
 //! Approved targets can take the place of the approval, but only for an agent and a user for whom an
@@ -13,42 +13,45 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nethical_audit::leaf::{ApprovalLeaf, LeafEvent, reason};
-use nethical_protocol::decision::Verdict;
-use nethical_protocol::ids::{DecisionId, GroupId, LogId};
+use nethical_policy::rule_hash;
+use nethical_protocol::decision::{ApprovalEvent, Verdict};
+use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LogId};
 
 use super::{CheckInput, LogReplica, RecordedDecision};
-
-const APPROVED: u8 = 1;
-const DENIED: u8 = 2;
-const EXPIRED: u8 = 3;
+use crate::plan::tenants::TWO_PERSON_RULE;
 
 /// The state of an approval at the current position of the log replay.
 struct ApprovalRecord<'a> {
     opened_by: RecordedDecision<'a>,
+    ttl_ns: u64,
     until_ns: u64,
-    /// The approver's answer (`APPROVED` or `DENIED`), or `None` if there is no answer yet.
-    resolution: Option<u8>,
-    is_expired: bool,
-    is_used: bool,
+    approved_by: BTreeSet<KeyedId>,
+    denied_by: BTreeSet<KeyedId>,
+    /// The event that ended the approval.
+    end: Option<ApprovalEvent>,
+}
+
+impl ApprovalRecord<'_> {
+    fn has_enough_approvers(&self) -> bool {
+        let needs_two = self.opened_by.decision.rules.contains(&rule_hash(TWO_PERSON_RULE));
+        self.approved_by.len() > usize::from(needs_two)
+    }
 }
 
 type Approvals<'a> = BTreeMap<u64, ApprovalRecord<'a>>;
 
-/// Finds approvals that were accepted although they were invalid. Also finds approvers' answers
-/// that the cluster acknowledged but that are missing from the log.
+/// Finds approvals that were accepted although they were invalid. Also finds changes that the cluster
+/// acknowledged but that are missing from the log.
 pub fn check(input: &CheckInput<'_>) -> Vec<String> {
     let mut violations = check_target_owners(input);
-    let mut resolutions = BTreeMap::new();
+    let mut logged = BTreeSet::new();
     for (group, log) in input.longest_logs() {
-        violations.extend(check_log(input, group, log, &mut resolutions));
+        violations.extend(check_log(input, group, log, &mut logged));
     }
-    for (id, is_approved) in input.history.resolutions() {
-        let expected = if is_approved { APPROVED } else { DENIED };
-        if resolutions.get(&id) != Some(&expected) {
-            violations.push(format!(
-                "approval {id}: an answer was acknowledged with state {expected}, but the log has state {:?}",
-                resolutions.get(&id)
-            ));
+    for (id, event) in input.history.resolutions() {
+        let is_partial = event == ApprovalEvent::Approved && logged.contains(&(id, ApprovalEvent::PartlyApproved));
+        if !logged.contains(&(id, event)) && !is_partial {
+            violations.push(format!("approval {id}: the event {event:?} was acknowledged, but is not in the log"));
         }
     }
     violations
@@ -81,7 +84,7 @@ fn check_log(
     input: &CheckInput<'_>,
     group: GroupId,
     log: &LogReplica,
-    resolutions: &mut BTreeMap<DecisionId, u8>,
+    logged: &mut BTreeSet<(DecisionId, ApprovalEvent)>,
 ) -> Vec<String> {
     let mut approvals = Approvals::new();
     let mut violations = Vec::new();
@@ -95,9 +98,7 @@ fn check_log(
             LeafEvent::ApprovalDecided(approval_leaf) => {
                 let id =
                     DecisionId { log: LogId { group, era: leaf.era }, leaf_index: approval_leaf.decision_leaf_index };
-                if approval_leaf.state != EXPIRED {
-                    resolutions.insert(id, approval_leaf.state);
-                }
+                logged.insert((id, ApprovalEvent::ALL[usize::from(approval_leaf.event)]));
                 apply_resolution(&mut approvals, approval_leaf, leaf.now_ns)
             }
             _ => None,
@@ -107,23 +108,43 @@ fn check_log(
     violations
 }
 
-/// Updates `approvals` with an approver's answer or with an approval's expiry. Returns a message if
-/// that state change is invalid.
+/// Updates `approvals` with a recorded transition. Returns a message if it is invalid.
 fn apply_resolution(approvals: &mut Approvals<'_>, approval_leaf: &ApprovalLeaf, now_ns: u64) -> Option<String> {
     let id = approval_leaf.decision_leaf_index;
     let Some(approval) = approvals.get_mut(&id) else {
         return Some(format!("resolves approval {id}, which was never created"));
     };
-    let is_past_expiry = now_ns >= approval.until_ns;
-    let is_valid = match approval_leaf.state {
-        EXPIRED => !approval.is_expired && !approval.is_used && approval.resolution != Some(DENIED) && is_past_expiry,
-        _ => approval.resolution.is_none() && !approval.is_expired && !is_past_expiry,
-    };
-    match approval_leaf.state {
-        EXPIRED => approval.is_expired = true,
-        state => approval.resolution = Some(state),
+    let event = ApprovalEvent::ALL[usize::from(approval_leaf.event)];
+    let approver = approval_leaf.approver;
+    // The record of an erasure's effect follows in the next log entry, which may be after the expiry time.
+    let is_in_time =
+        event == ApprovalEvent::Closed || (event == ApprovalEvent::Expired) == (now_ns >= approval.until_ns);
+    let mut is_valid = approval.end.is_none() && is_in_time;
+    match event {
+        ApprovalEvent::Approved | ApprovalEvent::PartlyApproved => {
+            approval.denied_by.remove(&approver);
+            is_valid &= approval.denied_by.is_empty() && approval.approved_by.insert(approver);
+            is_valid &= approval.has_enough_approvers() == (event == ApprovalEvent::Approved);
+            if event == ApprovalEvent::Approved {
+                approval.until_ns = approval.until_ns.max(now_ns + approval.ttl_ns);
+            }
+        }
+        ApprovalEvent::Denied => {
+            approval.approved_by.clear();
+            is_valid &= approval.denied_by.insert(approver);
+        }
+        ApprovalEvent::Withdrawn => {
+            if !approval.approved_by.remove(&approver) && !approval.denied_by.remove(&approver) {
+                is_valid &= !approval.approved_by.is_empty();
+                approval.approved_by.clear();
+            }
+        }
+        _ => {
+            is_valid &= approval.denied_by.is_empty();
+            approval.end = Some(event);
+        }
     }
-    (!is_valid).then(|| format!("approval {id} makes an invalid transition to state {}", approval_leaf.state))
+    (!is_valid).then(|| format!("approval {id} makes the invalid transition {event:?}"))
 }
 
 /// Records in `approvals` the approval that a decision creates or uses. Returns a message if the
@@ -137,12 +158,11 @@ fn apply_decision<'a>(approvals: &mut Approvals<'a>, recorded: RecordedDecision<
     if let Some(until_ns) = reason_value(reason::APPROVAL_OPENED) {
         let duplicate =
             approvals.iter().find(|(_, approval)| is_pending_for(approval, &recorded)).map(|(index, _)| *index);
-        let resolution = None;
-        let is_expired = false;
-        let is_used = false;
+        let ttl_ns = until_ns.saturating_sub(recorded.leaf.now_ns);
+        let (approved_by, denied_by) = Default::default();
         approvals.insert(
             recorded.leaf.leaf_index,
-            ApprovalRecord { opened_by: recorded, until_ns, resolution, is_expired, is_used },
+            ApprovalRecord { opened_by: recorded, ttl_ns, until_ns, approved_by, denied_by, end: None },
         );
         if let Some(index) = duplicate {
             return Some(format!("the action created an approval, although approval {index} was pending for it"));
@@ -158,7 +178,7 @@ fn apply_decision<'a>(approvals: &mut Approvals<'a>, recorded: RecordedDecision<
             None => Some(format!("the action used approval {id}, which this log never created")),
             Some(approval) => {
                 let flaw = invalid_reason(approval, &recorded);
-                approval.is_used = true;
+                approval.end = Some(ApprovalEvent::Used);
                 flaw.map(|flaw| format!("the action used approval {id}, which {flaw}"))
             }
         },
@@ -171,7 +191,8 @@ fn is_pending_for(approval: &ApprovalRecord<'_>, recorded: &RecordedDecision<'_>
     let opened = approval.opened_by.decision;
     let current = recorded.decision;
     let is_same = opened.tenant == current.tenant && opened.content_mac == current.content_mac;
-    is_same && opened.rules == current.rules && approval.resolution.is_none() && !approval.is_expired
+    let is_pending = approval.end.is_none() && approval.denied_by.is_empty() && !approval.has_enough_approvers();
+    is_same && opened.rules == current.rules && is_pending
 }
 
 /// Returns the reason why the approval cannot authorize the decision, or `None` if the approval is
@@ -186,9 +207,9 @@ fn invalid_reason(approval: &ApprovalRecord<'_>, recorded: &RecordedDecision<'_>
     let is_same_action =
         ids(opened) == ids(current) && opened.action_kind == current.action_kind && opened.costs == current.costs;
     match approval {
-        _ if approval.resolution != Some(APPROVED) => Some("was not approved"),
-        _ if approval.is_used => Some("was already used"),
-        _ if approval.is_expired || recorded.leaf.now_ns >= approval.until_ns => Some("had expired"),
+        _ if !approval.has_enough_approvers() => Some("had too few approvers"),
+        _ if approval.end.is_some() => Some("had already ended"),
+        _ if recorded.leaf.now_ns >= approval.until_ns => Some("had expired"),
         _ if !is_same_action || content(&approval.opened_by) != content(recorded) => Some("is for another action"),
         _ => None,
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use nethical_protocol::action::Action;
-use nethical_protocol::decision::{ActionOutcome, Decision, Settlement, Verdict};
+use nethical_protocol::decision::{ActionOutcome, ApprovalEvent, Decision, Settlement, Verdict};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::sometimes;
@@ -136,7 +136,7 @@ struct Inner {
     failed_admin_ops: u64,
     contradictions: Vec<String>,
     replays: u64,
-    resolutions: Vec<(DecisionId, bool)>,
+    resolutions: Vec<(DecisionId, ApprovalEvent)>,
     receipts: Vec<(DecisionResponse, String)>,
     erased: BTreeSet<DecisionId>,
     retention: retention::RetentionHistory,
@@ -273,13 +273,13 @@ impl History {
         response.is_some_and(|response| response.verdict.is_allowed())
     }
 
-    /// Records that the cluster acknowledged an approver's answer to an approval.
-    pub fn record_resolution(&self, id: DecisionId, is_approved: bool) {
-        self.inner.lock().resolutions.push((id, is_approved));
+    /// Records that the cluster acknowledged a change of an approval.
+    pub fn record_resolution(&self, id: DecisionId, event: ApprovalEvent) {
+        self.inner.lock().resolutions.push((id, event));
     }
 
-    /// Returns all acknowledged answers of approvers, where `true` means approved.
-    pub fn resolutions(&self) -> Vec<(DecisionId, bool)> {
+    /// Returns all acknowledged changes of approvals.
+    pub fn resolutions(&self) -> Vec<(DecisionId, ApprovalEvent)> {
         self.inner.lock().resolutions.clone()
     }
 

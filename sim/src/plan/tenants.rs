@@ -18,9 +18,13 @@ pub const STRICTER_RULE_ID: &str = "block-searches";
 /// Cedar source of the rule that the stricter policy adds.
 const STRICTER_RULE_SOURCE: &str = "\n@id(\"block-searches\")\n@reason(\"the stricter policy of this run\")\n\
 forbid (principal, action == Action::\"message\", resource);\n";
-/// Cedar source of the rule that requires approval for calls to the `wire` tool.
+/// Id of the rule that requires two approvers for calls to the `bulk_wire` tool.
+pub const TWO_PERSON_RULE: &str = "ask-two-people";
+/// Cedar source of that rule, and of the one that requires approval for calls to the `wire` tool.
 const APPROVAL_RULE_SOURCE: &str = "\n@id(\"ask-a-person\")\n@reason(\"somebody must agree to a wire\")\n@verdict(\"escalate\")\n\
-forbid (principal, action, resource == Tool::\"wire\");\n";
+forbid (principal, action, resource == Tool::\"wire\");\n\
+@id(\"ask-two-people\") @verdict(\"escalate\") @min_approvers(\"2\")\n\
+forbid (principal, action, resource == Tool::\"bulk_wire\");\n";
 
 /// Returns the policy of a run, as a layer on the default base. With `strict`, returns the stricter
 /// version that some policy changes activate.

@@ -8,6 +8,7 @@ use crate::plan::AdminOpKind;
 use crate::plan::fault::Fault;
 
 const USED: &str = "an approval was used";
+const WITHDRAWN: &str = "an unused approval was withdrawn or denied";
 const EXPIRED: &str = "an approval expired";
 const ENFORCED: &str = "a hold on a tenant or the cluster was enforced";
 
@@ -17,7 +18,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "approval-survives-leader-kill",
         description: "Leaders are killed repeatedly between the time an approval is requested, answered and used.",
         expected: Expected::Pass,
-        expected_events: &[USED],
+        expected_events: &[USED, WITHDRAWN],
         bounds: DEFAULT_BOUNDS,
         build: |seed| {
             with_approvals(PlanBuilder::three_nodes(seed), 4, 3_600)

@@ -103,6 +103,16 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| one_partition(seed).prompt_injections(6_000, 36_000).admin_op(7_000, AdminOpKind::Join).build(),
     },
     Scenario {
+        name: "approvals-across-handoffs",
+        description: "Approvals are answered, withdrawn and used while their agents move to other partitions.",
+        expected: Expected::Pass,
+        expected_events: &[MOVED, "an approval was used", "an unused approval was withdrawn or denied"],
+        bounds: RELAXED_BOUNDS,
+        build: |seed| {
+            with_split(seed).workload(|workload| workload.approval_clients = 4).knob("approval.ttl-s", 3).build()
+        },
+    },
+    Scenario {
         name: "slow-handoffs",
         description: "Each handoff of hash slots to another partition is delayed by up to a second while clients retry \
              their requests.",

@@ -1,13 +1,14 @@
 //! Simulates agents whose actions need human approval, and the approvers who approve or deny them.
-//! Approvers sometimes answer late, answer twice or contradict each other.
+//! Approvers sometimes answer late, answer twice, contradict each other or withdraw an answer. Some
+//! actions need two approvers.
 //!
 //! An agent submits an action that needs approval, and waits. It then *claims* the approval by
 //! submitting the action again. The agent may claim once or twice at a time, before or after the
 //! approval expires, and for the approved action or a different one. Some claims state which
-//! approval they expect.
+//! approval they expect. Sometimes the agent cancels its request between two claims.
 //!
-//! This module checks only that the cluster's responses do not contradict an approver's answer. The
-//! simulator's checks verify everything else from the audit logs.
+//! This module records which changes the cluster has acknowledged. The simulator's checks compare them with
+//! the audit logs.
 
 use std::time::Duration;
 
@@ -17,8 +18,7 @@ use rand_chacha::ChaCha12Rng;
 use nethical_env::Clock;
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::api::*;
-use nethical_protocol::decision::ApprovalState;
-use nethical_protocol::error::Code;
+use nethical_protocol::decision::{ApprovalEvent, ApprovalState};
 use nethical_protocol::ids::DecisionId;
 
 use super::{Workload, agent_name, new_request_id};
@@ -62,7 +62,7 @@ impl Workload {
     fn wire_action(&self, tenant: &str, agent: &str, rng: &mut ChaCha12Rng) -> Action {
         let mut action = self.random_action(tenant, agent, rng);
         action.kind = ActionKind::ToolCall;
-        action.name = "wire".to_owned();
+        action.name = if rng.random_ratio(1, 4) { "bulk_wire" } else { "wire" }.to_owned();
         action.session = SESSION.to_owned();
         action.region = REGION.to_owned();
         action.resource_type = "account".to_owned();
@@ -77,6 +77,9 @@ impl Workload {
     async fn claim_approval(&self, number: u32, escalated: &Action, id: DecisionId, rng: &mut ChaCha12Rng) {
         for _ in 0..3 {
             self.fleet.clock().sleep(Duration::from_millis(rng.random_range(300..4_000))).await;
+            if rng.random_ratio(1, 12) {
+                self.change_approval(number, id, ApprovalEvent::Cancelled, rng).await;
+            }
             let times = if rng.random_ratio(1, 2) { 2 } else { 1 };
             let claims: Vec<Action> = (0..times).map(|_| self.build_claim(escalated, id, rng)).collect();
             self.decide_with_retries(FIRST_CLIENT + number, claims.clone(), rng).await;
@@ -126,63 +129,47 @@ impl Workload {
         }
     }
 
+    /// Answers an approval, and sometimes repeats or corrects the answer while the agent claims it.
     async fn answer_approval(&self, number: u32, id: DecisionId, rng: &mut ChaCha12Rng) {
-        let is_approved = rng.random_ratio(3, 4);
-        let times = if rng.random_ratio(1, 4) { 2 } else { 1 };
-        for _ in 0..times {
-            let approver = format!("person-{number}");
-            let reason = "the drill of this run".to_owned();
-            let response = self.admin_call(rng, move |service| {
-                let decision_id = id;
-                let approver = approver.clone();
-                let reason = reason.clone();
-                async move {
-                    match is_approved {
-                        true => {
-                            service
-                                .execute(ApproveAction {
-                                    decision_id,
-                                    body: ApproveRequest { approver, reason, ..ApproveRequest::default() },
-                                })
-                                .await
-                        }
-                        false => {
-                            service.execute(DenyAction { decision_id, body: AnswerRequest { approver, reason } }).await
-                        }
-                    }
-                }
-            });
-            let description = match response.await {
-                Ok(view) => {
-                    self.record_approval_answer(&view, is_approved);
-                    format!("{id} {}", view.state.as_str())
-                }
-                Err(problem) if matches!(problem.code, Code::ApprovalConflict | Code::ApprovalExpired) => {
-                    format!("{id} {}", problem.code)
-                }
-                Err(problem) => format!("{id} {problem}"),
-            };
-            self.fleet.trace_event(None, "word", &[("what", Field::Text(&description))]);
+        let answer = if rng.random_ratio(3, 4) { ApprovalEvent::Approved } else { ApprovalEvent::Denied };
+        self.change_approval(number, id, answer, rng).await;
+        if rng.random_ratio(1, 2) {
+            return;
         }
+
+        let corrections = [answer, ApprovalEvent::Withdrawn, ApprovalEvent::Approved, ApprovalEvent::Denied];
+        let correction = corrections[rng.random_range(0..corrections.len())];
+        self.fleet.clock().sleep(Duration::from_millis(rng.random_range(0..200))).await;
+        self.change_approval(number, id, correction, rng).await;
     }
 
-    /// Records an approver's acknowledged answer, and checks that the approval's state matches it.
-    /// After an approving answer, the state may also be `used` or `expired`, because the same
-    /// answer may have been given earlier.
-    fn record_approval_answer(&self, view: &ApprovalView, is_approved: bool) {
-        let is_consistent = if is_approved {
-            matches!(view.state, ApprovalState::Approved | ApprovalState::Used | ApprovalState::Expired)
-        } else {
-            view.state == ApprovalState::Denied
+    /// Requests the change that leads to `event`, and records it if the cluster acknowledges it.
+    async fn change_approval(&self, number: u32, id: DecisionId, event: ApprovalEvent, rng: &mut ChaCha12Rng) {
+        let response = self.admin_call(rng, move |service| async move {
+            let decision_id = id;
+            let approver = format!("person-{number}");
+            let reason = "the drill of this run".to_owned();
+            match event {
+                ApprovalEvent::Approved => {
+                    let body = ApproveRequest { approver, reason, ..ApproveRequest::default() };
+                    service.execute(ApproveAction { decision_id, body }).await
+                }
+                ApprovalEvent::Denied => {
+                    service.execute(DenyAction { decision_id, body: AnswerRequest { approver, reason } }).await
+                }
+                ApprovalEvent::Withdrawn => {
+                    service.execute(WithdrawAnswer { decision_id, body: AnswerRequest { approver, reason } }).await
+                }
+                _ => service.execute(CancelApproval { decision_id, body: CancelRequest { reason } }).await,
+            }
+        });
+        let description = match response.await {
+            Ok(view) => {
+                self.history.record_resolution(id, event);
+                format!("{id} {} {}", event.as_str(), view.state.as_str())
+            }
+            Err(problem) => format!("{id} {} {}", event.as_str(), problem.code),
         };
-        if !is_consistent {
-            let expected = if is_approved { "approved" } else { "denied" };
-            self.history.record_contradiction(format!(
-                "approval {} was {expected}, but its state is {}",
-                view.id,
-                view.state.as_str()
-            ));
-        }
-        self.history.record_resolution(view.id, is_approved);
+        self.fleet.trace_event(None, "word", &[("what", Field::Text(&description))]);
     }
 }

@@ -94,7 +94,7 @@ impl Workload {
         self.decide_with_retries(CLIENT, vec![owner_mail.clone()], rng).await;
         let Some(decision_id) = self.history.approval_id(&owner_mail.request_id) else { return };
         let approval = self.admin_call(rng, move |service| async move {
-            let body = ApproveRequest { approver: "manager".into(), ..ApproveRequest::default() };
+            let body = ApproveRequest { approver: "manager".into(), remember: true, ..ApproveRequest::default() };
             service.execute(ApproveAction { decision_id, body }).await
         });
         let Ok(approval) = approval.await else { return };
