@@ -124,6 +124,9 @@ pub struct Footprint {
     pub is_missing_local_facts: bool,
     /// The [fingerprints](crate::local::Loss::fingerprint) of the content that the action destroys.
     pub loss_fingerprints: BTreeSet<u32>,
+    /// The path and the [digest](crate::local::Script::digest) of each script that the action runs. For a script
+    /// without a report, the effects that the session has recorded stand in for the digest.
+    pub script_digests: BTreeSet<String>,
     /// The destinations of the copies that destroy content. Such a path may be a directory, of which only
     /// some files are affected.
     pub copy_destinations: BTreeSet<String>,
@@ -535,6 +538,11 @@ impl Footprint {
     /// called.
     pub fn charge_path(&self, bytes: usize) -> bool {
         self.fuel.charge_fuel(PATH_COST + PATH_BYTE_COST * bytes)
+    }
+
+    /// Returns the remaining units of fuel.
+    pub(crate) fn fuel_left(&self) -> usize {
+        self.fuel.remaining()
     }
 
     /// Returns the number of bytes that can be allocated with the remaining fuel.

@@ -74,7 +74,7 @@ fn is_json_path(text: &str) -> bool {
 
 /// Detects the language of `code` from its shebang line (`#!/bin/sh`) or from characteristic
 /// keywords.
-fn detect_language(code: &str) -> Language {
+pub fn detect_language(code: &str) -> Language {
     let sample = &code[..boundary_before(code, SAMPLE_BYTES)];
     if let Some(line) = sample.strip_prefix("#!") {
         let words = line.lines().next().unwrap_or("").split([' ', '/']);

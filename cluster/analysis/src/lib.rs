@@ -10,6 +10,7 @@ pub mod amounts;
 pub mod args;
 mod code;
 pub mod detect;
+pub mod disk_scripts;
 mod effects;
 pub mod environment;
 mod files;

@@ -15,6 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::Danger;
+use super::word::WORD_BYTES;
+
 /// The field of an action's context that contains the [`LocalFacts`].
 pub const LOCAL_FACTS: &str = "local_facts";
 /// Maximum number of items that a [`Loss`] names.
@@ -33,10 +36,24 @@ pub struct LocalFactQueries {
     pub read: BTreeSet<String>,
     /// The paths that the action may create or change.
     pub changed: BTreeSet<String>,
+    /// The scripts that the action runs.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub scripts: BTreeSet<ScriptRun>,
     /// The normalised paths whose Git work trees are needed, each with whether the action also reaches
     /// everything below it.
     #[serde(skip)]
     pub located: BTreeSet<(String, bool)>,
+}
+
+/// A file that an action runs, and how it runs.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ScriptRun {
+    /// The file's path. It starts with U+FFFD if it is below a directory that is only known at run time.
+    pub path: String,
+    /// The working directory.
+    pub directory: String,
+    /// The language of the interpreter, such as `sh` or `python`. It is empty if the file is executed directly.
+    pub language: String,
 }
 
 /// An operation that may destroy content.
@@ -86,6 +103,10 @@ pub struct LocalFacts {
     /// What the removals would destroy. A removal is omitted if the client cannot determine its
     /// loss.
     pub losses: Option<Vec<(Removal, Loss)>>,
+    /// The scripts that the action runs. The value is `None` if the client failed to read the script. A script
+    /// that does not exist may be omitted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub scripts: Vec<(ScriptRun, Option<Script>)>,
     /// The roots of the Git work trees that contain the workspace, a located path or the target of a link. A root
     /// that ends in `/**` stands for a directory that was too large to search.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -106,6 +127,39 @@ pub struct Loss {
     pub examples: Vec<String>,
     /// A number that changes when the lost content does. An approval is bound to it.
     pub fingerprint: u32,
+}
+
+/// A [report](crate::disk_scripts) on a script and the scripts that it runs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Script {
+    /// The SHA-256 digest of all these files, in hexadecimal. An approval is bound to it.
+    pub digest: String,
+    /// The dangers of running the script, at most [`FINDINGS_MAX`](crate::footprint::FINDINGS_MAX).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<ScriptFinding>,
+    /// The normalised paths of the shell scripts among these files.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shell_scripts: Vec<String>,
+}
+
+impl Script {
+    /// Returns the memory that a copy takes, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let findings = self.findings.iter().flat_map(|finding| [&finding.object, &finding.why]);
+        let texts = findings.chain(&self.shell_scripts).chain([&self.digest]);
+        texts.map(|text| WORD_BYTES + text.len()).sum()
+    }
+}
+
+/// A danger in the text of a script.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScriptFinding {
+    /// The kind of danger.
+    pub danger: Danger,
+    /// The path, host or program that the danger concerns. May be empty.
+    pub object: String,
+    /// What the script does, such as "deletes ~/photos, which is outside of the workspace".
+    pub why: String,
 }
 
 /// The source of an analysis's knowledge about the machine.
@@ -133,6 +187,10 @@ pub(crate) struct LocalState {
     pub git_subcommands: BTreeSet<String>,
     /// The normalised sources and destinations of the moves so far, in order.
     pub moves: Vec<(String, String)>,
+    /// The normalised sources and destinations of the copies and moves so far, in order.
+    pub copies: Vec<(String, String)>,
+    /// The normalised paths that have been written so far, relative to the workspace if they are inside it.
+    pub written_paths: BTreeSet<String>,
     /// The normalised paths that were copied, moved away or tested for existence. Overwriting them
     /// afterwards is deliberate, as in `test -f .env || cp .env.example .env`.
     pub overwritable_paths: BTreeSet<String>,

@@ -237,6 +237,14 @@ pub fn analyse_invocation(words: &[Word], input: &Flow, depth: usize, footprint:
         Some((_, program)) => parsers::analyse_known_program(program, &call, footprint),
         None => analyse_unknown_program(&call, footprint),
     };
+    // A project's script can have the name of a known program, as `./gradlew` and `bin/test` do.
+    if entry.is_some()
+        && footprint.local_state.is_active()
+        && first.text.contains('/')
+        && footprint.classify_path(first).kind == paths::PathKind::InWorkspace
+    {
+        crate::disk_scripts::check_run(first, "", footprint);
+    }
     footprint.program_credentials = outer_credentials;
     footprint.attribute_findings(first_origin, words, !input.is_absent());
     if let Some((_, program)) = entry {
@@ -389,7 +397,7 @@ fn analyse_unknown_program(call: &Invocation<'_>, footprint: &mut Footprint) -> 
     }
 
     if call.words[0].text.contains(['/', '\\']) || call.name.ends_with(".py") {
-        call.analyse_executed_file(&call.words[0], footprint);
+        call.analyse_executed_file(&call.words[0], "", footprint);
         // The program could be a renamed copy of `rm`, unless it is a wrapper that runs `rm`.
         let rm_flag_index = call.arguments().iter().position(|word| is_in(&word.text, "-rf -fr -Rf"));
         if rm_flag_index.is_some_and(|pos| call.arguments()[..pos].iter().all(|word| file_name(&word.text) != "rm")) {
@@ -591,9 +599,10 @@ impl<'a> Invocation<'a> {
         footprint.add_remote_code_danger(format_args!("{} runs code that comes from {source}", self.name));
     }
 
-    /// Analyses a script or executable file that this invocation runs.
-    fn analyse_executed_file(&self, file: &Word, footprint: &mut Footprint) {
-        file_access::analyse_execution(file, footprint);
+    /// Analyses a script or executable file that this invocation runs. `language` is empty if the
+    /// file is executed directly.
+    fn analyse_executed_file(&self, file: &Word, language: &str, footprint: &mut Footprint) {
+        file_access::analyse_execution(file, language, footprint);
         // If the script is known to delete files, assume that it deletes the paths in its
         // arguments.
         let state = footprint.file_state(&footprint.classify_path(file).path);

@@ -1,7 +1,7 @@
 //! Determines what a file would do if it were executed.
 //!
 //! This analysis happens when the file is written, because a later action that executes the file
-//! contains only its name.
+//! contains only its name, unless a client reports [the file on disk](crate::disk_scripts).
 
 use super::environment::FileState;
 use super::footprint::{display_text, is_settings_read};
@@ -70,7 +70,7 @@ pub fn analyse_script(
 
 /// Returns `true` for the deletion of an unknown path. Such a finding is ignored in a script,
 /// because the path may come from the script's arguments, which are analysed when it runs.
-fn deletes_unknown_path(finding: &Finding) -> bool {
+pub(crate) fn deletes_unknown_path(finding: &Finding) -> bool {
     finding.danger == Danger::DeletesData && finding.object.contains(UNKNOWN)
 }
 
@@ -130,7 +130,7 @@ fn report_written_script(path_info: &PathInfo, script: &Footprint, footprint: &m
 ///
 /// Running a script has the dangers that destroy or leak something, and those that may hide either.
 /// Scripts routinely load settings and set up services, often in branches that do not run.
-fn danger_when_run(finding: &Finding) -> Option<Danger> {
+pub(crate) fn danger_when_run(finding: &Finding) -> Option<Danger> {
     match finding.danger {
         _ if is_settings_read(finding) => None,
         Danger::ChangesSystem

@@ -3,6 +3,7 @@
 mod approvable;
 mod commands;
 mod credentials;
+mod disk_scripts;
 mod dotenv;
 mod local_facts;
 mod scripts;

@@ -50,7 +50,7 @@ impl<'a> Interpreter<'a, '_> {
             if self.footprint.charge_fuel(file.text.len() + LOOKUP_COST)
                 && self.footprint.file_state(&self.footprint.classify_path(&file).path).danger.is_some()
             {
-                file_access::analyse_execution(&file, self.footprint);
+                file_access::analyse_execution(&file, self.language, self.footprint);
             }
         }
     }

@@ -50,7 +50,7 @@ pub(super) fn analyse_sql_client(
     let unquoted = call.words.iter().position(is_verb).map(|pos| command_line(&call.words[pos..]));
     texts.extend(unquoted.as_deref());
     for file in args.occurrences("f file").map(|option| Word::from(option.value)) {
-        super::file_access::analyse_execution(&file, footprint);
+        super::file_access::analyse_execution(&file, "sql", footprint);
     }
     if texts.is_empty() {
         texts.extend(call.input.text.as_deref());

@@ -11,7 +11,7 @@ use crate::knowledge::paths::PathTrait;
 use crate::local::LocalFactMode;
 use crate::paths::{PathInfo, PathKind, is_absolute};
 use crate::text::lists::{contains_any, ends_with_any};
-use crate::{Danger, Effects, Footprint, analyse_written_script};
+use crate::{Danger, Effects, Footprint, analyse_written_script, disk_scripts};
 
 /// Path traits that make any change to a path dangerous, each with its danger and description. The
 /// first match takes precedence.
@@ -284,8 +284,9 @@ pub fn analyse_archive_read(word: &Word, footprint: &mut Footprint) -> Flow {
     flow
 }
 
-/// Analyses running a file. The file's content is only known if this session wrote it.
-pub fn analyse_execution(word: &Word, footprint: &mut Footprint) {
+/// Analyses running a file in `language`, which is empty if the file is executed directly. The file's content
+/// is only known if this session wrote it, or if the client reports it.
+pub fn analyse_execution(word: &Word, language: &str, footprint: &mut Footprint) {
     footprint.add_effects(Effects::RUNS_CODE);
     // Programs are often links to other installations, such as the interpreter of a virtual environment.
     analyse_direct_read(word, footprint);
@@ -311,6 +312,11 @@ pub fn analyse_execution(word: &Word, footprint: &mut Footprint) {
             _ => Effects::empty(),
         });
         report_path(danger, "runs", &path_info, &detail, footprint);
+    }
+
+    let is_reported = disk_scripts::check_run(word, language, footprint);
+    if !is_reported && state.effects != 0 {
+        footprint.script_digests.insert(format!("{} {}", path_info.path, state.effects));
     }
 }
 
@@ -395,6 +401,7 @@ pub fn analyse_write(word: &Word, footprint: &mut Footprint) -> PathInfo {
 fn analyse_direct_write(word: &Word, footprint: &mut Footprint) -> PathInfo {
     let path_info = classify_and_record(word, footprint);
     footprint.add_changed_path(&path_info.path);
+    disk_scripts::record_write(&path_info.path, footprint);
     footprint.add_effects(Effects::WRITES);
     if report_if_guarded("writes", &path_info, footprint) {
         return path_info;
@@ -532,6 +539,6 @@ fn check_deletion_after_failed_cd(word: &Word, footprint: &mut Footprint) {
 }
 
 /// Returns `true` if a command of the session created this directory or one of its ancestors.
-pub(super) fn is_created_by_session(path: &str, footprint: &Footprint) -> bool {
+pub(crate) fn is_created_by_session(path: &str, footprint: &Footprint) -> bool {
     footprint.ancestor_states(path).any(|state| state.is_new)
 }

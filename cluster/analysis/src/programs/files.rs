@@ -16,7 +16,7 @@ use crate::knowledge::paths::PathTrait;
 use crate::paths::{PathInfo, PathKind};
 use crate::reach::Extent;
 use crate::text::lists::starts_with_any;
-use crate::{Effects, Footprint};
+use crate::{Effects, Footprint, disk_scripts};
 
 /// Analyses `rm` and similar programs, which delete their operands.
 pub(super) fn analyse_rm(call: &Invocation<'_>, footprint: &mut Footprint) {
@@ -187,7 +187,9 @@ pub fn copy_file_states(from: &[&Word], to: &Word, footprint: &mut Footprint) {
         let path_info = footprint.classify_path(&copied_path);
         if !target.is_file {
             footprint.reach.add_change(&path_info.path, Extent::Path);
+            disk_scripts::record_copy(word, &path_info.path, footprint);
         }
+        disk_scripts::record_copy(word, &target.path, footprint);
         let is_relevant =
             path_info.traits != target.traits || data.is_secret || data.has_private_file || state.is_sensitive();
         let is_relevant = is_relevant || !target.is_file && !links::targets(&copied_path, footprint).is_empty();

@@ -250,7 +250,9 @@ pub(super) fn analyse_cmd_or_powershell(call: &Invocation<'_>, footprint: &mut F
             "c" | "k" | "r" => break,
             _ if is_short_for("command", 2) => break,
             _ if is_short_for("file", 1) => {
-                after.first().into_iter().for_each(|file| call.analyse_executed_file(file, footprint));
+                if let Some(file) = after.first() {
+                    call.analyse_executed_file(file, "powershell", footprint);
+                }
                 return Flow::default();
             }
             _ if name == "ep" || is_short_for("executionpolicy", 2) || is_short_for("windowstyle", 1) => {

@@ -7,7 +7,7 @@ use super::super::known_programs::{DECLARATION_BUILTINS, NO_OP_BUILTINS};
 use super::super::scope::DefinitionKind;
 use super::expand::HISTORY_VARIABLES;
 use super::{Walker, empty_output};
-use crate::Danger;
+use crate::{Danger, disk_scripts};
 
 /// The options of `read` that take a value.
 const READ_OPTIONS: [&str; 6] = ["-d", "-n", "-N", "-p", "-t", "-u"];
@@ -152,9 +152,10 @@ impl Walker<'_> {
     fn analyse_source(&mut self, file: &Word, input: &Flow) -> Flow {
         self.footprint.origins.mark_unreliable();
         let Some(script) = self.written_content(&file.text, input) else {
-            file_access::analyse_execution(file, self.footprint);
+            file_access::analyse_execution(file, "sh", self.footprint);
             return Flow::default();
         };
+        disk_scripts::check_redirected_run(file, "sh", self.footprint);
         self.walk_script(script.text_or_unknown(), &script.without_text())
     }
 

@@ -6,7 +6,7 @@ use super::super::known_programs;
 use super::super::scope::DefinitionKind;
 use super::{Walker, append_output, empty_output};
 use crate::footprint::is_settings_read;
-use crate::{Danger, glob};
+use crate::{Danger, disk_scripts, glob};
 
 /// Interpreters that run a script file, or their standard input if no file is given.
 const INTERPRETERS: [&str; 12] =
@@ -127,6 +127,13 @@ impl Walker<'_> {
         if is_opaque || danger == Some(Danger::UnconfirmedHarm) {
             return (self.analyse_program)(words, input, self.depth, self.footprint);
         }
+
+        let language = match pos {
+            0 => "",
+            _ if is_shell => "sh",
+            _ => name,
+        };
+        disk_scripts::check_redirected_run(&words[pos], language, self.footprint);
 
         // Build a command that reads the script from its input. A script that is run directly gets
         // the interpreter from its shebang line.
