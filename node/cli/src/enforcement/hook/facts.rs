@@ -13,7 +13,7 @@ use std::time::Duration;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use nethical_analysis::local::{LOCAL_FACTS, LocalFactQueries, LocalFacts, Removal};
+use nethical_analysis::local::{LOCAL_FACTS, LocalFactQueries, LocalFacts, Removal, Script, ScriptRun};
 use nethical_analysis::paths::HOME_DIRECTORIES_FIELD;
 use nethical_analysis::{glob, workspace_of};
 use nethical_protocol::action::{Action, ActionKind};
@@ -30,6 +30,7 @@ mod links;
 mod losses;
 mod paths;
 mod relocated;
+mod scripts;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -153,8 +154,11 @@ async fn inspect_call(
     let child_queries = queries_for_child(queries, directories);
     let needs_links = !child_queries.followed.is_empty();
     let needs_losses = !child_queries.removals.is_empty();
+    let unread_scripts: Vec<(ScriptRun, Option<Script>)> =
+        child_queries.scripts.iter().map(|run| (run.clone(), None)).collect();
+    let needs_scripts = !unread_scripts.is_empty();
     let mut output = Vec::new();
-    if needs_sandbox_check || needs_links || needs_losses {
+    if needs_sandbox_check || needs_links || needs_losses || needs_scripts {
         let sandbox_event = needs_sandbox_check.then(|| serde_json::to_string(event).ok()).flatten();
         let job = Job::Inspect { local_fact_queries: child_queries, sandbox_event };
         let request = Request { workspace: workspace.clone(), store, job };
@@ -163,6 +167,7 @@ async fn inspect_call(
 
     let mut lines = output.split(|byte| *byte == b'\n');
     let initial = lines.next().and_then(|line| serde_json::from_slice::<InitialFacts>(line).ok());
+    let read_scripts = lines.next().and_then(|line| serde_json::from_slice(line).ok());
     let losses = lines.next().and_then(|line| serde_json::from_slice(line).ok());
     if needs_sandbox_check {
         event.set("sandboxed", initial.as_ref().is_some_and(|initial| initial.is_sandboxed).then_some(true));
@@ -172,11 +177,13 @@ async fn inspect_call(
     let mut facts = LocalFacts {
         links: if needs_links { initial.map(|initial| initial.links) } else { Some(Default::default()) },
         losses: if needs_losses { losses } else { Some(Vec::new()) },
+        scripts: read_scripts.unwrap_or(unread_scripts),
         ..LocalFacts::default()
     };
     facts.work_trees = find_work_trees(&located, &facts, directories, workspace.as_deref());
     facts.relocated = relocated::find(directories);
-    let is_needed = needs_links || has_removals || !facts.work_trees.is_empty() || !facts.relocated.is_empty();
+    let is_needed =
+        needs_links || needs_scripts || has_removals || !facts.work_trees.is_empty() || !facts.relocated.is_empty();
     event.set(LOCAL_FACTS, is_needed.then_some(facts));
 }
 
@@ -225,5 +232,8 @@ fn queries_for_child(mut queries: LocalFactQueries, directories: &KnownDirectori
         Removal::Overwrite { path } | Removal::Rewrite { path } | Removal::Copy { to: path, .. } => may_exist(path),
         Removal::Git { .. } => GIT_REDIRECTIONS.iter().all(|name| std::env::var_os(name).is_none()),
     });
+    // One script beyond the limit is enough to make the call need approval.
+    let existing = std::mem::take(&mut queries.scripts).into_iter().filter(|run| scripts::may_exist(run, directories));
+    queries.scripts = existing.take(scripts::RUNS_MAX + 1).collect();
     queries
 }

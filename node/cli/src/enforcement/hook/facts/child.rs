@@ -20,10 +20,10 @@ use nethical_os::sandbox::limit_resources;
 
 use super::super::event::Event;
 use super::super::sandbox;
-use super::links;
 use super::losses::Inspector;
 use super::paths::KnownDirectories;
 use super::session::SessionStore;
+use super::{links, scripts};
 
 /// The internal argument that starts this binary as the child. It is not part of the public command line.
 const CHILD_ARGUMENT: &str = "--internal-collect-facts";
@@ -48,8 +48,8 @@ pub(super) enum Job {
     ScanBaseline,
     /// Prints the session's baseline, with the user's files in further work trees.
     ExtendBaseline { work_trees: Vec<PathBuf> },
-    /// Prints the [`InitialFacts`], and then the losses. If `sandbox_event` has the JSON text of an event, the
-    /// child also determines whether Claude Code's sandbox confines that event's command.
+    /// Prints the [`InitialFacts`], the scripts and the losses. If `sandbox_event` has the JSON text of an event,
+    /// the child also determines whether Claude Code's sandbox confines that event's command.
     Inspect { local_fact_queries: LocalFactQueries, sandbox_event: Option<String> },
 }
 
@@ -123,6 +123,7 @@ fn handle_request(Request { workspace, store, job }: Request, output: &mut impl 
     let is_sandboxed = event.is_some_and(|event| sandbox::settings_confine(&event));
     let links = links::resolve_all(&local_fact_queries.followed, &directories);
     print_json_line(&InitialFacts { is_sandboxed, links }, output)?;
+    print_json_line(&scripts::read_all(&local_fact_queries.scripts, workspace.as_deref(), &directories), output)?;
     if local_fact_queries.removals.is_empty() {
         return Ok(());
     }

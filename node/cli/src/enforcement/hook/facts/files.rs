@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::paths::list_directory;
 
 /// The first bytes of an ELF file and of a 64-bit Mach-O file.
-const PROGRAM_SIGNATURES: [[u8; 4]; 2] = [*b"\x7fELF", *b"\xcf\xfa\xed\xfe"];
+pub(super) const PROGRAM_SIGNATURES: [[u8; 4]; 2] = [*b"\x7fELF", *b"\xcf\xfa\xed\xfe"];
 
 /// Identifies a version of a file. Moving the file preserves it, even across file systems.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -149,7 +149,8 @@ impl SessionStore {
 
     /// Appends a completed tool call to the journal.
     pub fn record_completion(&self, local_fact_queries: LocalFactQueries) {
-        let local_fact_queries = LocalFactQueries { followed: BTreeSet::new(), ..local_fact_queries };
+        let local_fact_queries =
+            LocalFactQueries { followed: BTreeSet::new(), scripts: BTreeSet::new(), ..local_fact_queries };
         self.append(&JournalEntry::Completed {
             call_id: self.call_id.clone(),
             at_ns: to_unix_ns(SystemTime::now()),

@@ -1,0 +1,160 @@
+//! Hashes and [analyses](nethical_analysis::disk_scripts) the scripts that a tool call runs, and the scripts
+//! that those run. Only the confined child process reads them.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, VecDeque};
+use std::fs::{File, Metadata};
+use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use ring::digest::{Context, SHA256};
+use rustix::fs::{Mode, OFlags};
+
+use nethical_analysis::disk_scripts::ScriptAnalyser;
+use nethical_analysis::footprint::{FINDINGS_MAX, display_text};
+use nethical_analysis::glob;
+use nethical_analysis::local::{Script, ScriptRun};
+use nethical_analysis::paths::PathInfo;
+use nethical_analysis::programs::{UNKNOWN, Word};
+
+use super::files::PROGRAM_SIGNATURES;
+use super::git::{Repository, TrackedState};
+use super::paths::KnownDirectories;
+use crate::enforcement::home_directories;
+
+/// Maximum number of scripts that are read for the commands of one call. A call with more needs approval.
+pub(super) const RUNS_MAX: usize = 32;
+/// Maximum number of files that are read for one of these scripts, including the script itself.
+const FILES_MAX: usize = 32;
+/// Maximum length of a chain of scripts that run each other.
+const DEPTH_MAX: usize = 4;
+/// Maximum number of bytes that are read from one file.
+const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// The directories whose files belong to the kernel. Reading them may block or consume data.
+const KERNEL_DIRECTORIES: [&str; 2] = ["/proc", "/sys"];
+
+/// Returns `false` if `run` certainly selects no file, so that the child process need not start.
+pub(super) fn may_exist(run: &ScriptRun, directories: &KnownDirectories) -> bool {
+    let Some(text) = guess_path(run, directories.workspace.as_deref()) else { return false };
+    glob::is_pattern(&text) || directories.absolute_path(&text).is_some_and(|path| path.is_file())
+}
+
+/// Returns the results for `runs`, in the form of [`nethical_analysis::local::LocalFacts::scripts`].
+pub(super) fn read_all(
+    runs: &BTreeSet<ScriptRun>,
+    workspace: Option<&str>,
+    directories: &KnownDirectories,
+) -> Vec<(ScriptRun, Option<Script>)> {
+    let mut analyser = ScriptAnalyser::new(workspace.unwrap_or_default(), &home_directories());
+    let mut scripts = Vec::new();
+    for (index, run) in runs.iter().enumerate() {
+        let script = if index < RUNS_MAX { read_script(run, &mut analyser, directories).ok() } else { None };
+        scripts.push((run.clone(), script));
+    }
+    scripts
+}
+
+/// Reads the files that `run` selects and the scripts that they run, in breadth-first order.
+fn read_script(run: &ScriptRun, analyser: &mut ScriptAnalyser, directories: &KnownDirectories) -> io::Result<Script> {
+    let mut script = Script::default();
+    let mut digest = Context::new(&SHA256);
+    let mut visited = BTreeSet::new();
+    let mut pending = VecDeque::from([(run.clone(), directories.workspace.clone(), 1_usize)]);
+    while let Some((run, base, depth)) = pending.pop_front() {
+        for path in selected_files(&run, base.as_deref(), directories) {
+            if visited.len() == FILES_MAX || !visited.insert((path.clone(), run.language.clone())) {
+                continue;
+            }
+            let (content, metadata) = read_file(&path)?;
+            let name = directories.analysis_name(&path);
+            add_to_digest(&name, &content, &metadata, &mut digest);
+            if PROGRAM_SIGNATURES.iter().any(|signature| content.starts_with(signature)) {
+                continue;
+            }
+
+            let analysis = analyser.analyse(&run, &name, &String::from_utf8_lossy(&content), || is_committed(&path));
+            for mut finding in analysis.findings {
+                if depth > 1 {
+                    finding.why =
+                        format!("runs {}, which {}", display_text(&directories.display_name(&path)), finding.why);
+                }
+                script.findings.push(finding);
+            }
+            if analysis.is_shell {
+                script.shell_scripts.push(name);
+            }
+            if depth < DEPTH_MAX {
+                for nested in analysis.runs {
+                    pending.push_back((nested, path.parent().map(Path::to_path_buf), depth + 1));
+                }
+            }
+        }
+    }
+
+    script.findings.sort_by_key(|finding| Reverse(finding.danger.severity()));
+    script.findings.truncate(FINDINGS_MAX);
+    script.digest = hex::encode(digest.finish());
+    Ok(script)
+}
+
+/// Returns the path or glob of `run`. An unknown start is taken to be `base`, because in
+/// `source "$(dirname "$0")/lib.sh"` it stands for the directory of the calling script.
+fn guess_path(run: &ScriptRun, base: Option<&Path>) -> Option<String> {
+    match run.path.strip_prefix(UNKNOWN) {
+        Some(rest) => Some(format!("{}{rest}", base?.to_str()?)),
+        None => Some(run.path.clone()),
+    }
+}
+
+/// Returns the real paths of the regular files that `run` selects. See [`guess_path`] for `base`.
+fn selected_files(run: &ScriptRun, base: Option<&Path>, directories: &KnownDirectories) -> BTreeSet<PathBuf> {
+    let mut files = BTreeSet::new();
+    let Some(text) = guess_path(run, base) else { return files };
+    for path in directories.expand_glob(&text) {
+        if let Ok(real) = path.canonicalize()
+            && real.is_file()
+            && !KERNEL_DIRECTORIES.iter().any(|directory| real.starts_with(directory))
+        {
+            files.insert(real);
+        }
+    }
+    files
+}
+
+/// Returns the first [`READ_BYTES_MAX`] bytes of a regular file, and its metadata.
+fn read_file(path: &Path) -> io::Result<(Vec<u8>, Metadata)> {
+    // The agent may have replaced the file with a named pipe since it was selected.
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+    let metadata = file.metadata()?;
+    if !metadata.is_file() {
+        return Err(io::ErrorKind::InvalidInput.into());
+    }
+
+    let mut content = Vec::new();
+    file.take(READ_BYTES_MAX).read_to_end(&mut content)?;
+    Ok((content, metadata))
+}
+
+/// Adds a file's name and content to `digest`.
+///
+/// If `content` is not the whole file, the inode and its change time stand for the rest, because a process cannot
+/// set that time. They also salt the digest of a secret file, which could otherwise confirm a guessed password.
+fn add_to_digest(name: &str, content: &[u8], metadata: &Metadata, digest: &mut Context) {
+    let mut header = format!("{name}\0{}", content.len());
+    if content.len() as u64 != metadata.len() || PathInfo::classify(&Word::literal(name)).is_secret() {
+        header += &format!(" {} {} {}.{}", metadata.len(), metadata.ino(), metadata.ctime(), metadata.ctime_nsec());
+    }
+    digest.update(header.as_bytes());
+    digest.update(b"\0");
+    digest.update(content);
+}
+
+/// Returns `true` if Git tracks the file at the real `path`, and it is unchanged since the last commit.
+fn is_committed(path: &Path) -> bool {
+    let Some((directory, name)) = path.parent().zip(path.file_name()) else { return false };
+    let Some(repository) = Repository::discover(directory) else { return false };
+    let tracked = repository.tracked_files(&[format!(":(literal){}", name.to_string_lossy())]);
+    tracked.is_some_and(|files| files.get(path) == Some(&TrackedState::Committed))
+}
