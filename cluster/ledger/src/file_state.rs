@@ -39,12 +39,8 @@ impl FileState {
             || self.is_downloaded
             || self.is_clone
             || self.has_moved_in
-            || self.is_script()
-    }
-
-    /// Returns `true` if executing the file is known to have an effect or a danger.
-    pub fn is_script(&self) -> bool {
-        self.danger.is_some() || self.effects != 0
+            || self.danger.is_some()
+            || self.effects != 0
     }
 
     /// Returns the state of the file after the write described by `later`.

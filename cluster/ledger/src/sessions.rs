@@ -157,7 +157,6 @@ impl SessionEntry {
             taint.advance(now_ns, leaf_index);
             taint.apply_update(taint_update, leaf_index);
             if is_allowed {
-                taint.bump_script_versions(&taint_update.files);
                 taint.record_allowed_call(taint_update);
             }
             if is_allowed || decide.kind == ActionKind::Observation {

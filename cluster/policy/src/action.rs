@@ -10,7 +10,7 @@ use nethical_analysis::amounts::AmountThreshold;
 use nethical_analysis::detect::content::features_of;
 use nethical_analysis::detect::external::ExternalScan;
 use nethical_analysis::detect::{Detectors, Field, Findings, PRIVATE_KEY_SEVERITY, SECRETS, redact, taxonomy};
-use nethical_analysis::environment::{FileMemory, FileState};
+use nethical_analysis::environment::FileState;
 use nethical_analysis::knowledge::entries::Trust;
 use nethical_analysis::literals::{self, Literal};
 use nethical_analysis::{Analysis, Danger, Effects, Environment, Footprint};
@@ -72,8 +72,6 @@ pub struct Evaluated<'a> {
     pub approval_ttl_s: u32,
     /// See [`PolicyResult::escalated_by`](crate::PolicyResult::escalated_by).
     pub escalated_by: [u8; 32],
-    /// A number that changes whenever the session rewrites a script that the action may run.
-    pub scripts_version: u32,
     /// The detectors' findings with their positions, which are used to redact the audit record's
     /// body before it is encrypted.
     pub findings: Findings,
@@ -169,12 +167,9 @@ fn evaluate_once<'a>(
 
     // Analyse the action, using what is known about the files that the session has written.
     let files = session.as_ref().and_then(SessionView::files);
-    let file_memory = files.clone().map(|files| files as Arc<dyn FileMemory>);
-    let environment =
-        Environment { files: file_memory, large_amount: agent.large_amount, ..bundle.environment_for(action) };
+    let environment = Environment { files, large_amount: agent.large_amount, ..bundle.environment_for(action) };
     let mut analysis = Analysis::with_environment(action, &environment);
     analysis.external_scan = external.cloned();
-    let scripts_version = files.map_or(0, |files| files.newest_script_version());
 
     // Reading a workspace's `.env` file reveals no secret if this bundle will mask the result.
     let masked_path =
@@ -300,7 +295,6 @@ fn evaluate_once<'a>(
         approved_verdict: result.approved_verdict,
         approval_ttl_s: result.approval_ttl_s,
         escalated_by: result.escalated_by,
-        scripts_version,
         findings,
         taint_update: TaintUpdateV1 { flagged, ..taint_update },
         tainted_by,

@@ -423,31 +423,23 @@ fn an_approval_outlives_its_bundle_and_still_needs_another_manager() {
 }
 
 #[test]
-fn an_approval_covers_only_the_version_of_a_script_that_was_analysed() {
+fn an_approval_covers_only_the_reported_content_of_a_script() {
     let shop = Shop::new(Cluster::start_one_node());
-    let decide = |tool, args| {
-        let mut action = call("ben", tool, args);
+    let run = |digest: &str| {
+        let mut action = call("ben", "Bash", json!({ "command": "sh push.sh" }));
         action["resource"] = json!({ "type": "cwd", "id": "/home/ben/shop" });
+        let script_run = json!({ "path": "/home/ben/shop/push.sh", "directory": "/home/ben/shop", "language": "sh" });
+        let finding = json!({ "danger": "loses_work", "object": "git", "why": "overwrites a remote branch" });
+        let scripts = json!([[script_run, { "digest": digest, "findings": [finding] }]]);
+        action["context"]["local_facts"] = json!({ "links": {}, "losses": [], "scripts": scripts });
+        // As with a hook, the facts do not identify the call.
+        action["context"]["call_identity"] = json!({ "context": [] });
         shop.decide(&action)
     };
-    let write = |name: &str, branch: &str| {
-        let content = format!("git push --force origin {branch}\n");
-        let args = json!({ "file_path": format!("/home/ben/shop/{name}"), "content": content });
-        assert_eq!(decide("Write", args)["allowed"], true);
-    };
-    let run = || decide("Bash", json!({ "command": "sh push.sh" }));
 
-    write("push.sh", "draft");
-    for (rewritten, verdict) in [("other.sh", "allow"), ("push.sh", "escalate")] {
-        assert_eq!(shop.approve(&shop.0.token(), &run())["state"], "approved");
-        write(rewritten, "topic");
-        assert_eq!(run()["verdict"], verdict, "after a write to {rewritten}");
-    }
-
-    assert_eq!(shop.approve(&shop.0.token(), &run())["state"], "approved");
-    let edit = json!({ "file_path": "/home/ben/shop/push.sh", "old_string": "topic", "new_string": "release" });
-    assert_eq!(decide("Edit", edit)["allowed"], true);
-    assert_eq!(run()["verdict"], "escalate");
+    assert_eq!(shop.approve(&shop.0.token(), &run("5e"))["state"], "approved");
+    assert_eq!(run("6f")["verdict"], "escalate");
+    assert_eq!(run("5e")["verdict"], "allow");
 }
 
 #[test]

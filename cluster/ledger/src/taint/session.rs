@@ -52,8 +52,6 @@ struct TrackedFile {
     /// Keyed hash of the path.
     path: u64,
     state: FileState,
-    /// See [`SessionTaint::script_version`].
-    script_version: u32,
 }
 
 /// The taint-tracking state of a session. It takes at most 38 KB, plus its task scope and its
@@ -320,22 +318,6 @@ impl SessionTaint {
         self.files.iter().find(|file| file.path == path).map(|file| file.state)
     }
 
-    /// Returns the session's version at the latest allowed write to a script, or 0 if there was none.
-    /// An approval to run the script is bound to this number.
-    pub fn script_version(&self, path: u64) -> u32 {
-        self.files.iter().find(|file| file.path == path).map_or(0, |file| file.script_version)
-    }
-
-    /// Updates the versions of the scripts that an allowed action writes. An escalated action does
-    /// not count, because one that writes and runs a script would never match its own approval.
-    pub(crate) fn bump_script_versions(&mut self, written: &[(u64, FileState)]) {
-        for file in self.files.iter_mut().filter(|file| file.state.is_script()) {
-            if written.iter().any(|(path, _)| *path == file.path) {
-                file.script_version = self.version;
-            }
-        }
-    }
-
     /// Returns how many more sensitive files the session can track.
     pub fn capacity_for_files(&self) -> usize {
         MARKS_MAX.saturating_sub(self.files.iter().filter(|file| file.state.is_sensitive()).count())
@@ -371,10 +353,9 @@ impl SessionTaint {
         update.has_prose &= !self.has_prose;
         update.has_untrusted_content &= !self.has_untrusted_content;
         update.tainted.retain(|mark| self.tainted.iter().all(|stored| stored.mark != *mark));
-        // Every write to a script is kept, because it changes the script's version.
-        update.files.retain(|(path, state)| {
-            self.file(*path).is_none_or(|stored| stored.is_script() || state_after_write(stored, *state) != stored)
-        });
+        update
+            .files
+            .retain(|(path, state)| self.file(*path).is_none_or(|stored| state_after_write(stored, *state) != stored));
         if update.is_empty() { TaintUpdateV1::default() } else { update }
     }
 
@@ -449,7 +430,7 @@ impl SessionTaint {
             file.state = state_after_write(file.state, state);
             return;
         }
-        self.files.push(TrackedFile { path, state: state_after_write(FileState::default(), state), script_version: 0 });
+        self.files.push(TrackedFile { path, state: state_after_write(FileState::default(), state) });
         if self.files.len() > MARKS_MAX {
             // If all files are sensitive, the one that was just added is removed.
             let oldest_harmless = self.files.iter().position(|file| !file.state.is_sensitive());

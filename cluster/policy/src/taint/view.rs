@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use nethical_analysis::environment::{FileMemory, FileState};
 use nethical_analysis::footprint::{FINDINGS_MAX, display_text};
@@ -58,39 +57,25 @@ pub struct SessionView<'s> {
 }
 
 /// The files that a session has written, as seen by the analysis of one action.
-pub struct SessionFiles {
+struct SessionFiles {
     session: Arc<SessionTaint>,
     marker: Marker,
-    newest_script_version: AtomicU32,
-}
-
-impl SessionFiles {
-    /// Returns the highest [`SessionTaint::script_version`] among the files that were looked up so
-    /// far.
-    pub fn newest_script_version(&self) -> u32 {
-        self.newest_script_version.load(Ordering::Relaxed)
-    }
 }
 
 impl FileMemory for SessionFiles {
     fn file_state(&self, path: &str) -> FileState {
-        let path = self.marker.hash_path(path);
-        let Some(state) = self.session.file(path) else { return FileState::default() };
-        self.newest_script_version.fetch_max(self.session.script_version(path), Ordering::Relaxed);
-        state
+        self.session.file(self.marker.hash_path(path)).unwrap_or_default()
     }
 }
 
 impl SessionView<'_> {
     /// Returns a lookup for the files that the session has written, or `None` if the session does
     /// not track any files.
-    pub fn files(&self) -> Option<Arc<SessionFiles>> {
-        let files = || SessionFiles {
-            session: self.session.clone(),
-            marker: self.marker,
-            newest_script_version: AtomicU32::new(0),
-        };
-        self.session.has_files().then(files).map(Arc::new)
+    pub fn files(&self) -> Option<Arc<dyn FileMemory>> {
+        if !self.session.has_files() {
+            return None;
+        }
+        Some(Arc::new(SessionFiles { session: self.session.clone(), marker: self.marker }))
     }
 
     /// Extends an analysis with information from the session's history. If the action has tainted
@@ -260,12 +245,6 @@ impl SessionView<'_> {
         let edited = source.and_then(|source| source.edited_file.as_ref()).map(|(path, state)| (path, *state));
         let files = written.filter(|(_, state)| state.is_sensitive() || state.is_replaced).chain(created).chain(edited);
         update.files = files.map(|(path, state)| (self.marker.hash_path(path), state)).collect();
-        if source.is_none() && self.session.has_files() {
-            // Even a harmless edit, such as another branch name, makes a new version of a script.
-            let changed = analysis.footprint.changed_paths.iter().map(|path| self.marker.hash_path(path));
-            let scripts = changed.filter(|path| self.session.file(*path).is_some_and(|state| state.is_script()));
-            update.files.extend(scripts.map(|path| (path, FileState::default())));
-        }
 
         // Remember the source's name for the reasons of later decisions.
         if !update.tainted.is_empty() && self.sources.0.iter().all(|(known, _)| *known != update.source) {

@@ -188,7 +188,7 @@ fn digest_with(tenant: &Tenant, action: &Action, args_json: &str, context_json: 
 /// the same:
 ///
 /// - the escalating rules and their approver groups;
-/// - the dangers that the analysis found, and the versions of the scripts that it read;
+/// - the dangers that the analysis found, and the digests of the scripts that the action runs;
 /// - the content that the action would destroy, and the paths that it reaches through symbolic links.
 ///
 /// `read_results` has the earlier results that the matching rules read.
@@ -199,7 +199,7 @@ pub fn match_details_digest(tenant: &Tenant, evaluated: &Evaluated<'_>, read_res
     tenant.keys.content_digest(&[
         &evaluated.escalated_by,
         &Vec::from_iter(dangers),
-        &evaluated.scripts_version.to_le_bytes(),
+        Vec::from_iter(footprint.script_digests.iter().map(String::as_str)).join("\0").as_bytes(),
         &losses,
         read_results.as_bytes(),
         footprint.paths.join("\0").as_bytes(),
