@@ -57,7 +57,7 @@ pub struct Event<'a> {
     /// adds this field.
     home_directories: Option<Vec<String>>,
     /// The targets of symbolic links, the Git work trees of the call's paths, and the content that the call
-    /// would destroy. `nethical hook run` adds this field if the call needs it.
+    /// would destroy or run. `nethical hook run` adds this field if the call needs it.
     #[schema(value_type = Option<Object>)]
     local_facts: Option<LocalFacts>,
     /// Whether the shell command runs in the agent's sandbox. `nethical hook run` adds this field.
