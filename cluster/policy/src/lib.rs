@@ -45,6 +45,7 @@ mod compose;
 mod diff;
 pub mod dotenv;
 mod error;
+mod escalating_values;
 mod explain;
 mod knowledge;
 pub mod layer;

@@ -28,7 +28,6 @@ use nethical_analysis::{Analysis, Value, names};
 use nethical_ledger::command::{RetainedResultV1, TaintUpdateV1};
 use nethical_ledger::taint::{RESULT_BYTES_MAX, SessionTaint};
 use nethical_protocol::action::{Action, ActionKind};
-use nethical_protocol::fields::JsonFields;
 
 use crate::Bundle;
 use crate::attributes::dynamic::{
@@ -201,26 +200,6 @@ impl<'s> SessionResults<'s> {
             text += &shape.schema();
         }
         self.marker.result_key(&text)
-    }
-}
-
-impl Bundle {
-    /// Returns the fields of `results_json` that any of `rules` reads. An approval is bound to them, so that it
-    /// does not apply to an object that has changed.
-    pub fn results_read_by(&self, rules: &[[u8; 8]], results_json: &str) -> String {
-        let mut read = String::new();
-        let Ok(results) = JsonFields::parse(ROOT, results_json) else { return read };
-        for (query, result) in results.remaining() {
-            let is_query = |path: &Vec<String>| matches!(&path[..], [root, name, ..] if root == ROOT && name == query);
-            let is_read = |rule: &[u8; 8]| {
-                let reads = self.by_hash.get(rule).map(|index| &self.values_by_rule[*index]);
-                reads.is_some_and(|reads| reads.read.union(&reads.tested).any(is_query))
-            };
-            if rules.iter().any(is_read) {
-                read += &format!("{query}\n{}\n", result.get());
-            }
-        }
-        read
     }
 }
 

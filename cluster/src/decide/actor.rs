@@ -51,6 +51,7 @@ pub(crate) mod digests;
 mod dry_runs;
 pub(crate) mod encryption;
 mod evaluate;
+mod facts;
 pub(crate) mod leader_state;
 pub(crate) mod lease_requests;
 mod permits;

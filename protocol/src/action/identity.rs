@@ -12,7 +12,8 @@ use serde_with::skip_serializing_none;
 pub const CALL_IDENTITY: &str = "call_identity";
 
 /// The top-level fields that must be equal for an approval to match. The statement itself must be
-/// equal too. Policies and detectors see all fields regardless.
+/// equal too, and so must every value that an escalating rule reads. Policies and detectors see all
+/// fields regardless.
 #[skip_serializing_none]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -22,4 +23,7 @@ pub struct CallIdentity {
     /// The names of the identifying context fields. If absent, all fields identify the call except
     /// the well-known labels of an attempt, such as `trace_id` and `timestamp`.
     pub context: Option<BTreeSet<String>>,
+    /// The names of the identifying fields in `context.facts`. If absent, all facts identify the call
+    /// except those that evidently describe a state, such as `days_since_purchase`.
+    pub facts: Option<BTreeSet<String>>,
 }

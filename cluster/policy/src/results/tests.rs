@@ -206,9 +206,9 @@ fn only_the_fields_that_rules_read_are_retained() {
     let mut recalled = |report: &Action| {
         shop.report(report);
         let evaluated = shop.session.evaluate(&shop.detectors, &shop.bundle, &cancel);
-        shop.bundle.results_read_by(&evaluated.evaluation.rules, &evaluated.analysis.results_json)
+        evaluated.analysis.results_json
     };
-    assert_eq!(recalled(&order("A", "sent")), "get_order(order)\n{\"status\":\"sent\"}\n");
+    assert_eq!(recalled(&order("A", "sent")), r#"{"get_order(order)":{"status":"sent"}}"#);
     assert!(recalled(&order("A", &"x".repeat(RESULT_BYTES_MAX))).contains(UNREADABLE));
 }
 

@@ -204,10 +204,13 @@ impl CommandBuilder {
             ApprovalInputV1 { expected: expected_index, approved_verdict, ttl_s, ..ApprovalInputV1::default() };
         let mut causes = Vec::new();
         if evaluated.evaluation.verdict.0 == Verdict::Escalate {
-            let read_results =
-                |bundle: &Arc<Bundle>| bundle.results_read_by(&evaluated.evaluation.rules, &results_json);
-            let read_results: String = bundles.iter().map(read_results).collect();
-            let match_details = match_details_digest(tenant, &evaluated, &read_results);
+            let mut read_values = String::new();
+            for bundle in bundles.iter() {
+                let levels = attributes.quota_levels_for(bundle);
+                let input = policy_input(action, &evaluated.analysis, &evaluated.evaluation, agent_input, &levels);
+                read_values += &bundle.escalating_values(&input);
+            }
+            let match_details = match_details_digest(tenant, &evaluated, &read_values);
             approval_input.digest = approval_digest(tenant, action, match_details);
             let escalation_causes = bundles.escalation_causes(
                 action,

@@ -18,9 +18,10 @@ use nethical_protocol::canonical::canonical_json;
 use nethical_protocol::fields::JsonFields;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::proxied_caller::CALLER_FIELD;
-use nethical_protocol::request::extract_timestamp_ms;
+use nethical_protocol::request::{extract_timestamp_ms, to_json_object};
 
 use crate::control::state::view::Tenant;
+use crate::decide::actor::facts;
 
 /// The context fields that state for whom an action runs. A [`CallIdentity`] cannot omit them.
 const ALWAYS_IDENTIFYING_FIELDS: [&str; 3] = [CALL_IDENTITY, CALLER_FIELD, "data_subject"];
@@ -73,14 +74,57 @@ pub fn request_key(tenant: &Tenant, action: &Action) -> RequestKey {
 /// retry of the action, whichever JSON encoder the client uses. A malformed [`CallIdentity`] is
 /// ignored, so that all arguments count.
 pub fn action_digest(tenant: &Tenant, action: &Action) -> KeyedId {
-    let context = JsonFields::parse("context", &action.context_json).ok();
-    let identity: Option<CallIdentity> = context.and_then(|mut context| context.read(CALL_IDENTITY).ok()?);
-    let identity = identity.unwrap_or_default();
-
-    let identifying_args = identity.args.as_ref().filter(|names| may_identify_by(action, names));
-    let args = select_fields(&action.args_json, |name, _| identifying_args.is_none_or(|names| names.contains(name)));
-    let context = select_fields(&action.context_json, |name, value| is_identifying(&identity, name, value));
+    let identity = call_identity(action);
+    let args = identifying_args(action, &identity, None);
+    let context = select_context(action, &identity, |name, value| is_identifying(&identity, name, value));
     digest_with(tenant, action, &args, &context)
+}
+
+fn call_identity(action: &Action) -> CallIdentity {
+    let context = JsonFields::parse("context", &action.context_json).ok();
+    context.and_then(|mut context| context.read(CALL_IDENTITY).ok()?).unwrap_or_default()
+}
+
+/// Returns the identifying arguments other than `omitted`, as canonical JSON.
+fn identifying_args(action: &Action, identity: &CallIdentity, omitted: Option<&str>) -> String {
+    let declared = identity.args.as_ref().filter(|names| may_identify_by(action, names));
+    let is_selected =
+        |name: &str, _: &RawValue| omitted != Some(name) && declared.is_none_or(|names| names.contains(name));
+    match JsonFields::parse("", &action.args_json) {
+        Ok(mut fields) => canonical_json(&to_json_object(&fields.take_where(is_selected))),
+        Err(_) => canonical_json(&action.args_json),
+    }
+}
+
+/// Returns a canonical text of the selected context fields. It omits the facts that do not identify the call, and
+/// the attributes of a user or a resource that has an id.
+fn select_context(
+    action: &Action,
+    identity: &CallIdentity,
+    is_selected: impl FnMut(&str, &RawValue) -> bool,
+) -> String {
+    let Ok(mut context) = JsonFields::parse("context", &action.context_json) else {
+        return action.context_json.clone();
+    };
+    let mut fields = context.take_where(is_selected);
+    fields.sort_by(|left, right| left.0.cmp(&right.0));
+
+    // For an MCP call, the resource is the tool itself.
+    let has_resource_id = !action.resource_id.is_empty() && action.resource_id != action.name;
+    let mut selected = String::new();
+    for (name, value) in fields {
+        let is_user_attribute = name == "user" || name.starts_with("subject.properties.");
+        let text = match &*name {
+            _ if is_user_attribute && !action.user.is_empty() => continue,
+            "resource.properties" if has_resource_id => continue,
+            "facts" => facts::identifying(value.get(), identity.facts.as_ref()),
+            _ => canonical_json(value.get()),
+        };
+        if !text.is_empty() {
+            selected += &format!("{}:({text})", serde_json::Value::from(&*name));
+        }
+    }
+    selected
 }
 
 /// Returns `true` if a context field must be equal for an approval to match.
@@ -108,18 +152,16 @@ fn is_attempt_label(name: &str, value: &RawValue) -> bool {
     scalar_field_name(name, value).is_some_and(|name| is_in(&name, ATTEMPT_LABEL_FIELDS))
 }
 
-/// Returns the context fields that might tell two customers apart, as canonical JSON.
+/// Returns the context fields that might tell two customers apart, as a canonical text.
 ///
 /// An action can state its customer in `data_subject`. Otherwise, every field counts that an approval
 /// is bound to, except the [`IMPERSONAL_FIELDS`].
 pub fn customer_context(action: &Action) -> String {
-    let Ok(mut context) = JsonFields::parse("context", &action.context_json) else {
-        return action.context_json.clone();
-    };
-    let has_data_subject = context.take("data_subject").is_some();
-    let identity: CallIdentity = context.read(CALL_IDENTITY).ok().flatten().unwrap_or_default();
+    let context = JsonFields::parse("context", &action.context_json);
+    let has_data_subject = context.is_ok_and(|mut context| context.take("data_subject").is_some());
+    let identity = call_identity(action);
 
-    select_fields(&action.context_json, |name, value| {
+    select_context(action, &identity, |name, value| {
         if IMPERSONAL_FIELDS.contains(&name) {
             return false;
         }
@@ -141,14 +183,6 @@ fn scalar_field_name(name: &str, value: &RawValue) -> Option<String> {
         return None;
     }
     Some(names::with_server(name).trim_start_matches("x_").to_owned())
-}
-
-/// Returns the wanted top-level fields of a JSON object, in canonical form.
-fn select_fields(json: &str, is_selected: impl FnMut(&str, &RawValue) -> bool) -> String {
-    match JsonFields::parse("", json) {
-        Ok(mut fields) => canonical_json(&nethical_protocol::request::to_json_object(&fields.take_where(is_selected))),
-        Err(_) => json.to_owned(),
-    }
 }
 
 /// Returns the digest of an action with the given arguments and context.
@@ -191,8 +225,8 @@ fn digest_with(tenant: &Tenant, action: &Action, args_json: &str, context_json: 
 /// - the dangers that the analysis found, and the digests of the scripts that the action runs;
 /// - the content that the action would destroy, and the paths that it reaches through symbolic links.
 ///
-/// `read_results` has the earlier results that the matching rules read.
-pub fn match_details_digest(tenant: &Tenant, evaluated: &Evaluated<'_>, read_results: &str) -> KeyedId {
+/// `read_values` has the arguments, facts, attributes and earlier results that the escalating rules read.
+pub fn match_details_digest(tenant: &Tenant, evaluated: &Evaluated<'_>, read_values: &str) -> KeyedId {
     let footprint = &evaluated.analysis.footprint;
     let dangers: BTreeSet<u8> = footprint.findings.iter().map(|finding| finding.danger as u8).collect();
     let losses: Vec<u8> = footprint.loss_fingerprints.iter().flat_map(|loss| loss.to_le_bytes()).collect();
@@ -201,7 +235,7 @@ pub fn match_details_digest(tenant: &Tenant, evaluated: &Evaluated<'_>, read_res
         &Vec::from_iter(dangers),
         Vec::from_iter(footprint.script_digests.iter().map(String::as_str)).join("\0").as_bytes(),
         &losses,
-        read_results.as_bytes(),
+        read_values.as_bytes(),
         footprint.paths.join("\0").as_bytes(),
     ])
 }
@@ -289,6 +323,19 @@ mod tests {
         assert_ne!(digest(identity, make, r#","data_subject":"eve""#), approved);
         assert_ne!(digest(r#"{"args":["command"],"context":[]}"#, make, ""), approved, "the statement differs");
         assert_ne!(digest(r#"{"args":"command"}"#, make, ""), digest(r#"{"args":"command"}"#, reworded, ""));
+    }
+
+    #[test]
+    fn the_attributes_of_a_user_or_a_resource_identify_the_call_only_if_it_has_no_id() {
+        let digest = |has_id: bool, context: &str| {
+            let id = if has_id { "7" } else { "" };
+            digest_of(&Action { user: id.into(), resource_id: id.into(), context_json: context.into(), ..commit("{}") })
+        };
+        for field in ["user", "subject.properties.team", "resource.properties"] {
+            let [before, after] = ["a", "b"].map(|team| format!(r#"{{"{field}":{{"team":"{team}"}}}}"#));
+            assert_eq!(digest(true, &before), digest(true, &after), "{field}");
+            assert_ne!(digest(false, &before), digest(false, &after), "{field}");
+        }
     }
 
     #[test]

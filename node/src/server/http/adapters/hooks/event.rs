@@ -245,7 +245,7 @@ impl<'a> Event<'a> {
     /// and timeout with every attempt.
     fn call_identity(&self, kind: ActionKind) -> CallIdentity {
         let args = if kind == ActionKind::CodeExecution { identifying_arguments(&self.arguments()) } else { None };
-        CallIdentity { args, context: Some(IDENTIFYING_CONTEXT.map(str::to_owned).into()) }
+        CallIdentity { args, context: Some(IDENTIFYING_CONTEXT.map(str::to_owned).into()), facts: None }
     }
 
     /// Returns `identity` with added fields that describe where the reported content came from: the
