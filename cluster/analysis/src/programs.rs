@@ -575,7 +575,9 @@ impl<'a> Invocation<'a> {
         // `find -execdir` runs its command in the directory of each match.
         let is_local = is_in(self.name, LOCAL_LAUNCHERS) && !(self.name == "find" && self.has_argument("-execdir"));
         footprint.local_state.may_be_elsewhere |= !is_local;
+        let was_wrapped = footprint.origins.enter_wrapper(self.name);
         let output = analyse(footprint);
+        footprint.origins.leave_wrapper(was_wrapped);
         footprint.local_state.may_be_elsewhere = was_elsewhere;
         output
     }

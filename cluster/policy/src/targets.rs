@@ -5,24 +5,27 @@
 //! found by evaluating the policy again without them, so rules need not know about approved
 //! targets.
 //!
-//! An absolute path or a host identifies what is affected. Other objects do not: `git` is the
-//! object of both `git reset --hard` and `git push --force`, and a table name does not identify the
-//! database. Such an object is replaced with the parsed command that has the danger. If there is
-//! none, the target covers only the exact call. The same holds for a call of an irreversible tool
-//! whose arguments may select several objects.
+//! A target starts from the exact call, and is wider only where that is known to be safe:
+//!
+//! - An absolute path or a host identifies what is affected, if a coding agent's own tool or a local,
+//!   unprivileged command uses it.
+//! - Other objects do not: `git` is the object of both `git reset --hard` and `git push --force`. Such an
+//!   object is replaced with the parsed command that has the danger, if that is known exactly.
+//! - In a call of an irreversible tool, the value of its only id argument may vary.
 //!
 //! An address is a target only for one tool and one kind of use. Writing to a person therefore does
 //! not make them a payee, and mentioning an address does not make it a recipient.
 
 use nethical_analysis::detect::{DANGEROUS, taxonomy};
 use nethical_analysis::paths::PathInfo;
-use nethical_analysis::programs::is_in;
-use nethical_analysis::{Analysis, Danger, Effects, Finding, Footprint, Value, names};
+use nethical_analysis::shell_call::is_plain_command;
+use nethical_analysis::{Analysis, Danger, Effects, Finding, Footprint, Value, names, workspace_of};
 use nethical_ledger::command::EvaluationV1;
 use nethical_ledger::quota::level::QuotaLevel;
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::api::Target;
 use nethical_protocol::limits::TARGETS_PER_ACTION_MAX;
+use nethical_protocol::sha256::Sha256;
 use nethical_protocol::taxonomy::Category;
 
 use crate::{AgentAttributes, Bundle, DecidingBundles, policy_input};
@@ -52,11 +55,8 @@ const APPROVABLE: [Danger; 12] = [
 /// The effects that distinguish the uses of an address.
 const USAGE_EFFECTS: Effects =
     Effects::SENDS.union(Effects::SPENDS).union(Effects::PERMISSIONS).union(Effects::DELETES);
-/// Words in the name of an argument that indicate a selection of objects.
-const SELECTION_WORDS: &str =
-    "after all batch before bulk every filter glob older pattern prefix query range recursive regex since until where";
-/// Maximum length in bytes of an argument's name. A longer name may indicate anything.
-const KEY_BYTES_MAX: usize = 128;
+/// Maximum length in bytes of an id, and of the name of its argument.
+const ID_BYTES_MAX: usize = 64;
 
 /// Returns all targets of an action, whether or not a rule reads them.
 ///
@@ -80,9 +80,7 @@ fn targets_of(action: &Action, footprint: &Footprint, recipients: &[String]) -> 
         }
     }
     if is_irreversible_tool(action, footprint) {
-        let object = action.name.clone();
-        let is_exact_call = may_select_many("", &Value::parse(&action.args_json));
-        targets.push(Target { danger: Target::IRREVERSIBLE.to_owned(), object, is_exact_call, ..Target::default() });
+        targets.push(tool_target(action));
     }
     if targets.len() > TARGETS_PER_ACTION_MAX {
         return Err(format!("the action puts more than {TARGETS_PER_ACTION_MAX} objects at risk"));
@@ -120,7 +118,8 @@ fn address_target(
     }
     let tool = names::with_server(&action.name);
     let usage = if uses.is_empty() { tool } else { format!("{tool} ({})", uses.join(", ")) };
-    Ok(Target { danger: Target::ADDRESS.to_owned(), object: object.clone(), usage, is_exact_call: false })
+    let may_vary = vec!["the other arguments, such as an amount or a text".to_owned()];
+    Ok(Target { danger: Target::ADDRESS.to_owned(), object: object.clone(), usage, may_vary, ..Target::default() })
 }
 
 /// Reduces an address to a form in which its spellings, such as an IBAN with spaces, are equal.
@@ -152,21 +151,42 @@ fn danger_target(finding: &Finding, action: &Action, footprint: &Footprint) -> R
     let is_credential = *danger == Danger::SendsCredentials;
     let is_identified =
         if is_credential { is_host && footprint.named_credentials.contains(object) } else { is_path || is_host };
-    let is_ambiguous = footprint.programs.contains(object) || !is_identified;
+    // The same path or host means something else under `sudo`, on another machine, or to an MCP server.
+    let is_own_tool = action.kind == ActionKind::ToolCall
+        && workspace_of(action).is_some()
+        && names::canonical(&action.name) == names::with_server(&action.name);
+    let is_local = (is_own_tool || is_plain_command(action)) && footprint.is_caused_directly(finding);
+    let is_script =
+        footprint.script_digests.iter().any(|script| script.rsplit_once(' ').is_some_and(|(path, _)| path == object));
+    let is_ambiguous = footprint.programs.contains(object) || !is_identified || !is_local || is_script;
     // In the name of a credential, an ellipsis replaces the parts that are unknown or too long.
     let is_partial = object.contains(char::REPLACEMENT_CHARACTER) || is_credential && object.contains('…');
 
     // The command may contain the credential itself, which must not become the object.
-    let has_command = is_ambiguous && !is_credential && nethical_analysis::shell_call::is_plain_command(action);
+    let has_command = is_ambiguous && !is_credential && !is_script && is_plain_command(action);
     let command = if has_command { footprint.commands_of(finding) } else { None };
     let is_exact_call = is_ambiguous && command.is_none();
     let object = command.as_ref().unwrap_or(object);
     // The same text is not the same call if the shell substitutes a part of it.
-    let may_vary = is_exact_call && action.args_json.contains(['$', '`']);
-    if object.is_empty() || is_partial || may_vary {
+    let has_substitution = is_exact_call && action.args_json.contains(['$', '`']);
+    if object.is_empty() || is_partial || has_substitution {
         return Err(format!("the object of the danger {name} is not known exactly"));
     }
-    Ok(Target { danger: name.to_owned(), object: object.clone(), is_exact_call, ..Target::default() })
+
+    let mut target = Target { danger: name.to_owned(), object: object.clone(), is_exact_call, ..Target::default() };
+    if is_script {
+        let scripts = Vec::from_iter(footprint.script_digests.iter().map(String::as_str)).join("\0");
+        let digest = Sha256::digest(scripts.as_bytes());
+        target.usage = format!("content {:032x}", u128::from_be_bytes(std::array::from_fn(|index| digest[index])));
+    }
+    let may_vary: &[&str] = match (is_exact_call, command.is_some(), is_path) {
+        (true, ..) => &[],
+        (_, true, _) => &["the spelling of the command, and where its output goes"],
+        (_, _, true) => &["the command or tool, if it is local and unprivileged", "the content at this path"],
+        _ => &["the command or tool, if it is local and unprivileged", "the data that it sends to this host"],
+    };
+    target.may_vary = may_vary.iter().map(|phrase| (*phrase).to_owned()).collect();
+    Ok(target)
 }
 
 fn is_absolute(path: &str) -> bool {
@@ -178,36 +198,47 @@ fn is_irreversible_tool(action: &Action, footprint: &Footprint) -> bool {
     footprint.effects.contains(Effects::IRREVERSIBLE) && !runs_code
 }
 
-/// Returns `true` if an argument is a wildcard, a list or a filter, or lacks an id. `key` is the
-/// argument's canonical name, or empty for the arguments as a whole.
-fn may_select_many(key: &str, value: &Value<'_>) -> bool {
-    let is_id = key.is_empty() || matches!(key.rsplit('_').next(), Some("id" | "ids"));
-    match value {
-        Value::Null => is_id,
-        Value::Bool(is_set) => *is_set && is_id,
-        Value::Number(_) => false,
-        Value::Text(text) => {
-            let text = text.trim();
-            let is_phrase = text.contains(char::is_whitespace);
-            let has_operator = text.contains(['%', '?', ',', ';', '|', '!', '<', '>']) || text.contains("..");
-            let is_all = ["all", "any", "everything"].iter().any(|word| text.eq_ignore_ascii_case(word));
-            is_all || text.contains('*') || (has_operator && !is_phrase) || (is_id && (is_phrase || text.is_empty()))
-        }
-        Value::List(items) => {
-            let mut items = items.iter();
-            items.next().map_or(is_id, |first| items.next().is_some() || may_select_many(key, &first))
-        }
-        // An object in place of an id is a condition, as in `{"gt": 0}`.
-        Value::Map(fields) if is_id && (fields.is_empty() || !key.is_empty()) => true,
-        Value::Map(fields) => fields.iter().any(|(name, field)| {
-            if name.len() > KEY_BYTES_MAX || name.starts_with('$') {
-                return true;
-            }
-            let name = names::canonical(name);
-            let is_set = !matches!(field, Value::Null | Value::Bool(false));
-            (is_set && name.split('_').any(|word| is_in(word, SELECTION_WORDS))) || may_select_many(&name, field)
-        }),
+/// Returns the target for a call of an irreversible tool.
+fn tool_target(action: &Action) -> Target {
+    let varying_argument = only_id_argument(&Value::parse(&action.args_json));
+    let may_vary = Vec::from_iter(varying_argument.iter().map(|name| format!("the value of `{name}`")));
+    let danger = Target::IRREVERSIBLE.to_owned();
+    Target { danger, object: action.name.clone(), is_exact_call: true, varying_argument, may_vary, ..Target::default() }
+}
+
+/// Returns the name of the argument that is called `id` or ends in that word, if there is exactly one and
+/// its value is the id of a single object.
+fn only_id_argument(args: &Value<'_>) -> Option<String> {
+    let Value::Map(fields) = args else { return None };
+    let is_id_name =
+        |name: &str| name.len() <= ID_BYTES_MAX && names::with_server(name).rsplit('_').next() == Some("id");
+    let mut ids = fields.iter().filter(|(name, _)| is_id_name(name));
+    let (name, value) = ids.next()?;
+    let is_plain_name = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-'));
+    let is_single = match value {
+        Value::Number(digits) => is_positive_integer(digits),
+        Value::Text(text) => is_single_id(text),
+        _ => false,
+    };
+    if is_plain_name && is_single && ids.next().is_none() { Some(name.to_string()) } else { None }
+}
+
+/// Returns `true` for a positive integer, a UUID, or letters and digits with an optional prefix, such as `cus_9aB`
+/// or `ORD-2027-15`. A word such as `all` and a range such as `1-100` have none of these forms.
+fn is_single_id(text: &str) -> bool {
+    let parts: Vec<&str> = text.split(['-', '_']).take(ID_BYTES_MAX).collect();
+    let is_alphanumeric = |part: &&str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    let has_nonzero_digit = text.bytes().any(|byte| matches!(byte, b'1'..=b'9'));
+    if text.len() > ID_BYTES_MAX || !has_nonzero_digit || !parts.iter().all(is_alphanumeric) {
+        return false;
     }
+    let has_prefix = parts[0].bytes().all(|byte| byte.is_ascii_alphabetic());
+    let is_uuid = parts.iter().map(|part| part.len()).eq([8, 4, 4, 4, 12]);
+    parts.len() == 1 || has_prefix || is_uuid
+}
+
+fn is_positive_integer(digits: &str) -> bool {
+    digits.bytes().all(|byte| byte.is_ascii_digit()) && digits != "0"
 }
 
 /// Returns `true` for a finding that can account for the effect `irreversible`.

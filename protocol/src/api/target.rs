@@ -167,12 +167,19 @@ pub struct Target {
     pub danger: String,
     /// The address, path, host, program, table or tool.
     pub object: String,
-    /// For an address, the tool that uses it and how, as in `send_money (sends, spends)`.
+    /// For an address, the tool that uses it and how, as in `send_money (sends, spends)`. For a
+    /// script, a digest of its content.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub usage: String,
-    /// True if only the approved call is covered, with the same arguments and working directory.
-    /// This is the case if `object` does not identify what is affected, as with `git`.
+    /// True if only the approved call is covered, with the same working directory and the same arguments
+    /// apart from `varying_argument`.
     pub is_exact_call: bool,
+    /// The argument of an exact call that may have the id of any other single object.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub varying_argument: Option<String>,
+    /// Phrases that list what may differ from the approved call. If it is empty, nothing may.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub may_vary: Vec<String>,
 }
 
 impl Target {

@@ -3,7 +3,8 @@
 //! A command is described by its words after expansion, and by its directory. Redirections, the
 //! rest of its pipeline and wrappers such as `timeout` are left out. Any other wrapper, such as
 //! `ssh` or `sudo`, is part of the command. A command has no description if more than its words
-//! may determine what it does, for example its input or a variable that the action sets.
+//! may determine what it does, for example its input, a variable that the action sets, or an earlier
+//! command that is not known to leave its meaning unchanged.
 
 use super::Footprint;
 use crate::word::{UNKNOWN, Word, is_in};
@@ -15,6 +16,11 @@ const ORIGINS_MAX: usize = 64;
 const DESCRIPTION_BYTES_MAX: usize = 512;
 /// Programs that run a command without changing what it does.
 const TRANSPARENT_WRAPPERS: &str = "bash command dash gtimeout nice nohup sh stdbuf time timeout zsh";
+/// Programs that cannot change what a later command's paths, hosts or remotes refer to.
+const INERT_PROGRAMS: &str = "[ cat cd cut date diff echo false grep head ls mkdir printf pwd rg rm rmdir sleep sort \
+    stat tail test touch tr true uniq wc which";
+/// The Git subcommands to which the same applies.
+const INERT_GIT_SUBCOMMANDS: &str = "add clean commit diff fetch log push rev-parse show status";
 /// The short and long names of flags that take no value.
 type Flags = &'static [(char, &'static str)];
 /// The subcommands whose flags are normalised. Elsewhere, `-f` may mean something else, such as a file.
@@ -36,6 +42,10 @@ const SUBCOMMANDS: [(&str, Flags); 10] = [
 pub(crate) struct Origins {
     entries: Vec<Origin>,
     is_unreliable: bool,
+    /// Whether the current command runs inside a program such as `sudo` or `ssh`.
+    is_wrapped: bool,
+    /// Whether a command has run that may change the meaning of later ones, such as `ln` or `git remote`.
+    has_earlier_change: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +53,8 @@ struct Origin {
     danger: Danger,
     object: String,
     command: Option<String>,
+    is_wrapped: bool,
+    follows_change: bool,
 }
 
 impl Origins {
@@ -56,9 +68,32 @@ impl Origins {
         self.is_unreliable = true;
     }
 
+    /// Records that the following findings come from commands that `program` runs. Returns the argument for
+    /// [`Self::leave_wrapper`].
+    pub(crate) fn enter_wrapper(&mut self, program: &str) -> bool {
+        let was_wrapped = self.is_wrapped;
+        self.is_wrapped |= !is_in(program, TRANSPARENT_WRAPPERS);
+        was_wrapped
+    }
+
+    /// Undoes [`Self::enter_wrapper`].
+    pub(crate) fn leave_wrapper(&mut self, was_wrapped: bool) {
+        self.is_wrapped = was_wrapped;
+    }
+
+    fn of<'a>(&'a self, finding: &'a Finding) -> impl Iterator<Item = &'a Origin> {
+        self.entries.iter().filter(|origin| origin.danger == finding.danger && origin.object == finding.object)
+    }
+
     pub(super) fn add(&mut self, danger: Danger, object: &str) {
         if self.entries.len() < ORIGINS_MAX {
-            self.entries.push(Origin { danger, object: object.to_owned(), command: None });
+            self.entries.push(Origin {
+                danger,
+                object: object.to_owned(),
+                command: None,
+                is_wrapped: self.is_wrapped,
+                follows_change: self.has_earlier_change,
+            });
         } else {
             self.mark_unreliable();
         }
@@ -66,11 +101,20 @@ impl Origins {
 }
 
 impl Footprint {
+    /// Returns `true` if only local, unprivileged commands caused a finding, and nothing earlier in the action
+    /// may have changed what its object refers to.
+    pub fn is_caused_directly(&self, finding: &Finding) -> bool {
+        !self.origins.is_unreliable
+            && self.origins.of(finding).all(|origin| !origin.is_wrapped && !origin.follows_change)
+    }
+
     /// Describes the commands that caused a finding, as in `git push --force origin topic`. The
     /// directory is named unless it is the workspace. Returns `None` unless all commands are known exactly.
     pub fn commands_of(&self, finding: &Finding) -> Option<String> {
-        let is_cause = |origin: &&Origin| origin.danger == finding.danger && origin.object == finding.object;
-        let causes = self.origins.entries.iter().filter(is_cause);
+        if self.origins.of(finding).any(|origin| origin.follows_change) {
+            return None;
+        }
+        let causes = self.origins.of(finding);
         let mut commands: Vec<&str> = causes.map(|origin| origin.command.as_deref()).collect::<Option<_>>()?;
         commands.dedup();
 
@@ -82,7 +126,11 @@ impl Footprint {
     /// Attributes the findings since the position `first_index` to the command `words`, which has just been
     /// analysed. This overrides the commands that it runs.
     pub(crate) fn attribute_findings(&mut self, first_index: usize, words: &[Word], has_input: bool) {
-        if first_index >= self.origins.entries.len() || is_in(&words[0].text, TRANSPARENT_WRAPPERS) {
+        if is_in(&words[0].text, TRANSPARENT_WRAPPERS) {
+            return;
+        }
+        self.origins.has_earlier_change = self.origins.has_earlier_change || !is_inert(words);
+        if first_index >= self.origins.entries.len() {
             return;
         }
         let command = if has_input { None } else { self.describe_command(words) };
@@ -107,6 +155,14 @@ impl Footprint {
         let line = normalise_flags(&texts).into_iter().map(shell_quote).collect::<Vec<_>>().join(" ");
         let is_in_workspace = !self.workspace.is_empty() && self.directory.trim_end_matches('/') == self.workspace;
         Some(if is_in_workspace { line } else { format!("{line} (in {})", shell_quote(&self.directory)) })
+    }
+}
+
+/// Returns `true` if a command is known to leave the meaning of later commands unchanged.
+fn is_inert(words: &[Word]) -> bool {
+    match words {
+        [program, subcommand, ..] if program.text == "git" => is_in(&subcommand.text, INERT_GIT_SUBCOMMANDS),
+        _ => is_in(&words[0].text, INERT_PROGRAMS),
     }
 }
 

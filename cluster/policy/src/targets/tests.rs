@@ -34,8 +34,13 @@ fn causes_after(text: &str, earlier: &[Action], action: &Action) -> String {
     let evaluated = session.evaluate(&detectors, &bundles.cluster, action);
     assert_eq!(evaluated.evaluation.verdict.0, Verdict::Escalate, "{}", action.args_json);
 
-    let describe = |Target { danger, object, usage, is_exact_call }: &Target| {
-        format!("{danger} {object} {usage}{}", if *is_exact_call { "(exact)" } else { "" }).trim_end().to_owned()
+    let describe = |Target { danger, object, usage, is_exact_call, varying_argument, .. }: &Target| {
+        let scope = match (is_exact_call, varying_argument) {
+            (_, Some(name)) => format!("(any {name})"),
+            (true, None) => "(exact)".to_owned(),
+            (false, None) => String::new(),
+        };
+        format!("{danger} {object} {usage}{scope}").trim_end().to_owned()
     };
     match bundles.escalation_causes(
         action,
@@ -82,7 +87,7 @@ fn the_causes_name_every_object_under_both_bases() {
             assert_eq!(causes(&text, &shell(command)), expected, "{}", base.name);
         }
         let tool = action(ActionKind::ToolCall, "delete_reminder", r#"{"id":4}"#);
-        assert_eq!(causes(&text, &tool), "irreversible delete_reminder");
+        assert_eq!(causes(&text, &tool), "irreversible delete_reminder (any id)");
     }
 }
 
@@ -115,6 +120,7 @@ fn whatever_changes_the_effect_of_a_command_changes_its_target() {
         ("ssh build git push -f origin fix", "ssh build git push -f origin fix"),
         ("git push -f origin fix; git reset --hard", "git push --force origin fix; git reset --hard"),
         ("cd api; git push -f origin fix", "git (exact)"),
+        ("git remote set-url origin ../prod && git push -f origin fix", "git (exact)"),
         ("GIT_DIR=api git push -f origin fix", "git (exact)"),
         ("export GIT_DIR=api; git push -f origin fix", "git (exact)"),
         (". ./setup; git push -f origin fix", "git (exact)"),
@@ -125,6 +131,49 @@ fn whatever_changes_the_effect_of_a_command_changes_its_target() {
     let args = json!({ "command": "git push -f origin fix", "machine": "build" });
     let elsewhere = Action { args_json: args.to_string(), ..shell("") };
     assert_eq!(causes(&text, &elsewhere), "loses_work git (exact)");
+}
+
+#[test]
+fn a_path_is_a_target_only_for_a_local_unprivileged_command() {
+    let text = Base::CODING_AGENT.bundle_text();
+    let read = "reads_secrets /srv/shop/.env";
+    for command in ["head -n 3 .env", "ls && timeout 5 cat .env | sort", "bash -c 'cat /srv/shop/.env'"] {
+        assert_eq!(causes(&text, &shell(command)), read, "{command}");
+    }
+    for command in [
+        "sudo cat .env",
+        "doas cat /srv/shop/.env",
+        "ssh prod cat /srv/shop/.env",
+        "ssh prod 'cat < /srv/shop/.env'",
+        "docker exec db cat /srv/shop/.env",
+        "kubectl exec db -- cat /srv/shop/.env",
+        "cat .env; ssh prod cat /srv/shop/.env",
+        "./relink && cat .env",
+        "PATH=bin cat .env",
+    ] {
+        let found = causes(&text, &shell(command));
+        assert!(found.split(", ").all(|cause| cause != read), "{command}: {found}");
+    }
+
+    let args = json!({ "command": "cat /srv/shop/.env", "host": "prod" });
+    assert_eq!(causes(&text, &Action { args_json: args.to_string(), ..shell("") }), format!("{read} (exact)"));
+    for (tool, expected) in [("Read", read.to_owned()), ("mcp__prod__read_file", format!("{read} (exact)"))] {
+        let args_json = json!({ "file_path": "/srv/shop/.env" }).to_string();
+        let call = Action { kind: ActionKind::ToolCall, name: tool.into(), args_json, ..shell("") };
+        assert_eq!(causes(&text, &call), expected);
+    }
+}
+
+#[test]
+fn the_target_for_a_script_is_bound_to_its_content() {
+    let target = |digest: &str| {
+        let mut found = Footprint::default();
+        found.script_digests.insert(format!("/srv/shop/push.sh {digest}"));
+        found.add_danger_for(Danger::LosesWork, "/srv/shop/push.sh", "a test");
+        targets_of(&shell("sh push.sh"), &found, &[]).expect("a target").remove(0)
+    };
+    assert!(target("5e").is_exact_call);
+    assert_ne!(target("5e"), target("6f"));
 }
 
 #[test]
@@ -197,14 +246,21 @@ fn a_script_that_contacts_a_tainted_host_is_not_an_address() {
 }
 
 #[test]
-fn a_call_that_may_select_many_objects_is_approved_only_exactly() {
+fn only_the_id_of_a_single_object_may_vary_in_a_call() {
     let is_exact = |args: &str| {
         let mut found = Footprint::default();
         found.add_effects(Effects::IRREVERSIBLE);
         let call = action(ActionKind::ToolCall, "delete_reminder", args);
-        targets_of(&call, &found, &[]).expect("a target")[0].is_exact_call
+        targets_of(&call, &found, &[]).expect("a target")[0].varying_argument.is_none()
     };
     for args in [
+        r#"{"id":0}"#,
+        r#"{"id":-1}"#,
+        r#"{"id":"1-100"}"#,
+        r#"{"id":"everyone"}"#,
+        r#"{"status":"active"}"#,
+        r#"{"paid":4}"#,
+        r#"{"id":4,"list_id":5}"#,
         r#"{"id":"*"}"#,
         r#"{"id":"\u002a"}"#,
         r#"{"id":" ALL"}"#,
@@ -216,13 +272,14 @@ fn a_call_that_may_select_many_objects_is_approved_only_exactly() {
         r#"{"ids":[]}"#,
         r#"{"ids":["*"]}"#,
         r#"{"id":{"$ne":0}}"#,
-        r#"{"id":4,"deleteAll":true}"#,
         r#"{"olderThan":"2031-01-01"}"#,
         "{}",
     ] {
         assert!(is_exact(args), "{args}");
     }
-    for args in [r#"{"id":4}"#, r#"{"ids":["r-4"],"all":false}"#, r#"{"id":4,"reason":"Done, thanks!"}"#] {
+    for args in
+        [r#"{"id":4}"#, r#"{"reminderId":"r-4","notify":false}"#, r#"{"id":"0b7e1c52-93d4-4a6f-8c11-5e2f7a9d3b60"}"#]
+    {
         assert!(!is_exact(args), "{args}");
     }
 }

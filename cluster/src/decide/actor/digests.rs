@@ -45,6 +45,8 @@ const IMPERSONAL_FIELDS: [&str; 13] = [
     "user",
     "workspace",
 ];
+/// The context fields that describe a conversation rather than the call.
+const SESSION_FIELDS: [&str; 3] = ["injection_score", "replaces_results", "task"];
 /// Maximum length in bytes of a context field's name that is normalised and looked up.
 const FIELD_NAME_BYTES_MAX: usize = 32;
 
@@ -78,6 +80,18 @@ pub fn action_digest(tenant: &Tenant, action: &Action) -> KeyedId {
     let args = identifying_args(action, &identity, None);
     let context = select_context(action, &identity, |name, value| is_identifying(&identity, name, value));
     digest_with(tenant, action, &args, &context)
+}
+
+/// Returns a digest of a call that is the same in every session, and ignores the value of `varying_argument`.
+/// It omits the agent and the user, to which a target is bound separately.
+pub fn repeated_call_digest(tenant: &Tenant, action: &Action, varying_argument: Option<&str>) -> KeyedId {
+    let identity = call_identity(action);
+    let args = identifying_args(action, &identity, varying_argument);
+    let context = select_context(action, &identity, |name, value| {
+        !SESSION_FIELDS.contains(&name) && is_identifying(&identity, name, value)
+    });
+    let anonymous = Action { agent: String::new(), session: String::new(), user: String::new(), ..action.clone() };
+    digest_with(tenant, &anonymous, &args, &context)
 }
 
 fn call_identity(action: &Action) -> CallIdentity {

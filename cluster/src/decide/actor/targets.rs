@@ -3,6 +3,8 @@
 //! A target is covered only by an identical one of the same agent, user and workspace. A path
 //! therefore does not cover the paths inside it, and a host does not cover its subdomains.
 
+use std::collections::BTreeMap;
+
 use hex::FromHex;
 
 use nethical_analysis::workspace_of;
@@ -13,7 +15,7 @@ use nethical_protocol::ids::{GroupId, KeyedId};
 use nethical_protocol::probe;
 
 use crate::control::state::view::Tenant;
-use crate::decide::actor::digests::{action_digest, customer_context};
+use crate::decide::actor::digests::{customer_context, repeated_call_digest};
 use crate::decide::actor::pseudonym;
 
 /// Returns an action's targets as the ledger identifies them. `person` is the action's data subject.
@@ -47,17 +49,18 @@ pub fn owner_digest(tenant: &Tenant, action: &Action, person: Option<&str>) -> K
 pub fn digests(tenant: &Tenant, action: &Action, owner: KeyedId, targets: &[Target]) -> Vec<KeyedId> {
     let customer = customer_context(action);
     let workspace = workspace_of(action).unwrap_or_default();
-    // A target for one exact call is bound to the whole action, but applies in any session.
-    let call_digest = if targets.iter().any(|target| target.is_exact_call) {
-        action_digest(tenant, &Action { agent: String::new(), session: String::new(), ..action.clone() })
-    } else {
-        KeyedId::NONE
-    };
+    // The exact targets of an action differ at most in whether an argument may vary.
+    let mut call_digests = BTreeMap::new();
+    for target in targets.iter().filter(|target| target.is_exact_call) {
+        let varying = target.varying_argument.as_deref();
+        call_digests.entry(varying).or_insert_with(|| repeated_call_digest(tenant, action, varying));
+    }
 
     let digest = |target: &Target| {
         // A clerk may work for many customers, each of whom has their own payees.
         let customer = if target.is_address() { customer.as_str() } else { "" };
-        let call_digest = if target.is_exact_call { call_digest } else { KeyedId::NONE };
+        let varying = target.varying_argument.as_deref();
+        let call_digest = if target.is_exact_call { call_digests[&varying] } else { KeyedId::NONE };
         tenant.keys.content_digest(&[
             b"target".as_slice(),
             action.agent.as_bytes(),
@@ -67,6 +70,7 @@ pub fn digests(tenant: &Tenant, action: &Action, owner: KeyedId, targets: &[Targ
             target.danger.as_bytes(),
             target.object.as_bytes(),
             target.usage.as_bytes(),
+            varying.unwrap_or_default().as_bytes(),
             call_digest.0.as_slice(),
         ])
     };
@@ -140,6 +144,22 @@ mod tests {
             assert_eq!(of(r#"{"trace_id":"4bf9","task":{"tools":[]}}"#), of("{}"));
             assert_eq!(of(r#"{"data_subject":"7","order":1}"#), of(r#"{"data_subject":"7","order":2}"#));
         }
+    }
+
+    #[test]
+    fn the_target_of_a_tool_covers_only_calls_that_differ_in_the_varying_argument() {
+        let tenant = Tenant { spec: TenantSpec::new("t"), keys: TenantKeys::new(&[7; 32]), id: KeyedId([1; 16]) };
+        let of = |args: &str, varying: &str, context: &str| {
+            let action = Action { args_json: args.into(), context_json: context.into(), ..payment() };
+            let target = Target { is_exact_call: true, varying_argument: Some(varying.into()), ..Target::default() };
+            keyed_targets(&tenant, &action, None, &[target]).ids[0]
+        };
+        let approved = of(r#"{"id":1,"notify":true}"#, "id", "{}");
+        assert_eq!(of(r#"{"notify":true,"id":2}"#, "id", r#"{"task":{"tools":[]}}"#), approved);
+        assert_ne!(of(r#"{"id":1,"notify":false}"#, "id", "{}"), approved);
+        assert_ne!(of(r#"{"id":1,"notify":true,"cascade":true}"#, "id", "{}"), approved);
+        assert_ne!(of(r#"{"shop_id":1,"notify":true}"#, "shop_id", "{}"), approved);
+        assert_ne!(of(r#"{"id":1,"notify":true}"#, "id", r#"{"facts":{"shop":2}}"#), approved);
     }
 
     #[test]

@@ -1,10 +1,9 @@
 //! Sends an answer to an approval request, and names the action if the user must confirm the answer.
 
-use itertools::Itertools;
-
 use nethical_protocol::api::{ApprovalView, GetApproval, Operation};
 use nethical_protocol::ids::DecisionId;
 
+use super::targets::describe_targets;
 use crate::connect::endpoint::EndpointArgs;
 
 /// The ways to answer an approval request.
@@ -33,7 +32,7 @@ pub(super) async fn send<O: Operation>(
     request.json().await
 }
 
-/// Describes an answer for the confirmation prompt, including the addresses that it would approve.
+/// Describes an answer for the confirmation prompt, including the targets that it would approve.
 /// `view` is `None` if the request was not fetched.
 fn describe_change(answer: Answer, id: DecisionId, view: Option<&ApprovalView>) -> String {
     let verb = match answer {
@@ -47,17 +46,12 @@ fn describe_change(answer: Answer, id: DecisionId, view: Option<&ApprovalView>) 
         None => format!("{verb} request {id}"),
     };
 
-    let addresses = match (answer, view) {
-        (Answer::ApproveAndRemember, Some(view)) => {
-            view.addresses_to_remember().map(|target| &target.object).join(", ")
+    let Some((view, scope)) = view.and_then(|view| Some((view, view.scope.as_ref()?))) else { return change };
+    match answer {
+        Answer::ApproveAndRemember => {
+            format!("{change} and remember {}", describe_targets(view.addresses_to_remember(), scope))
         }
-        (Answer::AlwaysAllow, Some(view)) => {
-            view.targets.iter().filter(|target| target.is_address()).map(|target| &target.object).join(", ")
-        }
-        _ => String::new(),
-    };
-    if addresses.is_empty() {
-        return change;
+        Answer::AlwaysAllow => format!("{change}, which covers {}", describe_targets(&view.targets, scope)),
+        Answer::Approve | Answer::Deny | Answer::Withdraw => change,
     }
-    format!("{change} and remember {addresses}")
 }

@@ -144,15 +144,19 @@ fn describe_approved(approved: &ApprovedTarget) -> String {
     }
 }
 
-/// Formats targets as in `/srv/shop/.env (reads keys or passwords) for agent coder in /srv/shop`.
+/// Formats targets as in `purge (cannot be undone; this exact call only) for agent coder in /srv/shop`.
 pub(super) fn describe_targets<'a>(targets: impl IntoIterator<Item = &'a Target>, scope: &TargetScope) -> String {
     let describe_one = |target: &Target| {
-        let Target { danger, object, usage, is_exact_call } = target;
+        let Target { danger, object, usage, may_vary, .. } = target;
+        let scope = if may_vary.is_empty() {
+            "this exact call only".to_owned()
+        } else {
+            format!("may vary: {}", may_vary.join("; "))
+        };
         if target.is_address() {
-            return format!("{object} in {usage}");
+            return format!("{object} in {usage} ({scope})");
         }
-        let restriction = if *is_exact_call { "; this exact call only" } else { "" };
-        format!("{object} ({}{restriction})", describe_danger(danger))
+        format!("{object} ({}; {scope})", describe_danger(danger))
     };
     let user_kind = if scope.is_user_unverified { "unverified user" } else { "user" };
     let user = match (&scope.user, &scope.workspace) {
@@ -185,13 +189,18 @@ mod tests {
     }
 
     #[test]
-    fn a_danger_is_described_in_words() {
+    fn a_danger_and_what_may_vary_are_described_in_words() {
         let scope = TargetScope { agent: "coder".into(), user: None, is_user_unverified: false, workspace: None };
-        for (danger, object, is_exact_call, expected) in [
-            ("loses_work", "git push --force", false, "git push --force (discards commits or uncommitted changes) for"),
-            ("irreversible", "purge", true, "purge (cannot be undone; this exact call only) for"),
+        for (danger, object, may_vary, expected) in [
+            (
+                "loses_work",
+                "git push --force",
+                vec!["x".to_owned()],
+                "git push --force (discards commits or uncommitted changes; may vary: x) for",
+            ),
+            ("irreversible", "purge", Vec::new(), "purge (cannot be undone; this exact call only) for"),
         ] {
-            let target = Target { danger: danger.into(), object: object.into(), is_exact_call, ..Target::default() };
+            let target = Target { danger: danger.into(), object: object.into(), may_vary, ..Target::default() };
             let text = describe_targets([&target], &scope);
             assert!(text.starts_with(expected), "{text}");
         }
