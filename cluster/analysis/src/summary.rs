@@ -119,10 +119,13 @@ fn monetary_facts(action: &Action) -> Vec<String> {
     monetary.collect()
 }
 
-/// Masks the personal data in a summary's targets. Its text is always masked.
+/// Masks the personal data in a summary's targets and harms. Its text is always masked.
 pub fn mask(detectors: &Detectors, summary: &mut ActionSummary) {
     for target in &mut summary.targets {
         target.value = mask_target(detectors, target.kind, &target.value);
+    }
+    for harm in &mut summary.harms {
+        *harm = excerpt(detectors, harm, usize::MAX);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Explanations of why the policy's rules matched an action, such as the file that it deletes or
 //! the argument that is missing. They quote the action, so they are added to the response but
-//! not to the leaf.
+//! not to the leaf. Those that describe a harm are also stored in the erasable body.
 
 use nethical_ledger::command::{EvaluationV1, VerdictOrAllow};
 use nethical_protocol::decision::{Observed, Reason};

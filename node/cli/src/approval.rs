@@ -201,8 +201,12 @@ fn approval_row(view: &ApprovalView) -> [String; 7] {
         view.agent.as_deref().unwrap_or(ENCRYPTED),
         view.summary.as_ref().map_or(ENCRYPTED, |summary| summary.text.as_str()),
         format_time(view.expires_at_ns),
-        view.reasons.iter().map(|reason| &reason.detail).join("; ")
+        harms_of(view).iter().chain(view.reasons.iter().map(|reason| &reason.detail)).join("; ")
     ]
+}
+
+fn harms_of(view: &ApprovalView) -> &[String] {
+    view.summary.as_ref().map_or(&[], |summary| &summary.harms)
 }
 
 /// Prints one approval request as a table of names and values, omitting those that it does not
@@ -211,8 +215,12 @@ fn show(view: &ApprovalView, format: Format) -> anyhow::Result<()> {
     if format == Format::Json {
         return output::print_json(view);
     }
-    let [id, state, tenant, agent, action, expires, reasons] = approval_row(view);
+    let [id, state, tenant, agent, action, expires, _] = approval_row(view);
+    let reasons = view.reasons.iter().map(|reason| &reason.detail).join("; ");
     let mut table = output::table(&["", ""]);
+    for harm in harms_of(view) {
+        table.add_row(row!["harm", harm]);
+    }
     for (name, value) in
         [("id", id), ("state", state), ("tenant", tenant), ("agent", agent), ("action", action), ("reason", reasons)]
     {

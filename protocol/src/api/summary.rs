@@ -15,6 +15,10 @@ pub struct ActionSummary {
     /// The summary as one line, such as `transfer 1,200.00 EUR to ****3000`. Personal data in it is
     /// masked for every reader.
     pub text: String,
+    /// The specific harm because of which the policy stopped the action, most severe first, such as
+    /// `destroys the only copy of data/invoices.csv`. It is masked for the same readers as the action's arguments.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub harms: Vec<String>,
     /// The name of the tool or model.
     pub tool: String,
     /// Up to four targets, recipients first. They are masked for the same readers as the action's

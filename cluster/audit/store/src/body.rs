@@ -140,6 +140,8 @@ pub struct AnalysisAttributesV1 {
     pub name_lists: [Vec<String>; 5],
     /// The dangers that the analysis found, each with the object that it affects.
     pub findings: Vec<Finding>,
+    /// The descriptions of the findings because of which the policy stopped the action, most severe first.
+    pub harms: Vec<String>,
     /// The causes of the action's escalation, if approved targets can lift it.
     pub targets: Vec<Target>,
     /// The tools for which a condition on the session's history was true. For example, this lists
@@ -162,6 +164,7 @@ impl AnalysisAttributesV1 {
             hinted_effects: analysis.footprint.hinted_effects.bits(),
             name_lists,
             findings: findings.clone(),
+            harms: Vec::new(),
             targets: Vec::new(),
             matched_tools: analysis.history_matches.clone(),
             results_json: analysis.results_json.clone(),
@@ -275,6 +278,7 @@ impl BodyV1 {
                     context: serde_json::from_str(&action.context_json).unwrap_or(RawValue::NULL),
                     cost: &action.cost,
                     price: price.as_deref(),
+                    harms: &attributes.analysis.harms,
                     detectors_version: *detectors,
                     detector: attributes.analysis.external.as_deref(),
                     redaction: *redaction,
@@ -344,6 +348,8 @@ struct DecisionBodyView<'a> {
     cost: &'a [Cost],
     #[serde(skip_serializing_if = "Option::is_none")]
     price: Option<&'a Price>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    harms: &'a [String],
     detectors_version: u16,
     #[serde(skip_serializing_if = "Option::is_none")]
     detector: Option<&'a ExternalScan>,

@@ -15,7 +15,8 @@ pub fn summarize_body(detectors: &Detectors, body: &BodyV1) -> Option<ActionSumm
     let BodyV1::Decision { action, evaluation, attributes, .. } = body else { return None };
     let [_, changed_paths, hosts, _, recipients] = &attributes.analysis.name_lists;
     let effects = Effects::from_bits_retain(evaluation.effects);
-    Some(summarize(detectors, action, RecordedAnalysis { effects, recipients, hosts, changed_paths }))
+    let summary = summarize(detectors, action, RecordedAnalysis { effects, recipients, hosts, changed_paths });
+    Some(ActionSummary { harms: attributes.analysis.harms.clone(), ..summary })
 }
 
 /// Returns the source of the tainted target in `body`, a record of partition `group`. The source has

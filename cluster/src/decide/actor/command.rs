@@ -233,6 +233,9 @@ impl CommandBuilder {
                 Some(Box::new(approval_terms(tenant, action, person.as_deref(), &attributes.approvers)));
         }
 
+        if !evaluated.evaluation.verdict.0.is_allowed() {
+            attributes.analysis.harms = bundles.match_details(&evaluated.evaluation, &evaluated.analysis, false);
+        }
         let describe_matches = |evaluation: &EvaluationV1| {
             let mut match_details = bundles.match_details(evaluation, &evaluated.analysis, action.explain);
             if evaluation.verdict.0 != Verdict::Allow {
@@ -507,10 +510,12 @@ fn body_plaintext(
     action: &Action,
     analysis: Analysis<'_>,
     decide: &DecideV1,
-    attributes: PolicyAttributesV1,
+    mut attributes: PolicyAttributesV1,
     targets: Vec<Target>,
 ) -> Vec<u8> {
-    let mut analysis_attributes = AnalysisAttributesV1 { targets, ..AnalysisAttributesV1::from_analysis(&analysis) };
+    let harms = std::mem::take(&mut attributes.analysis.harms);
+    let mut analysis_attributes =
+        AnalysisAttributesV1 { targets, harms, ..AnalysisAttributesV1::from_analysis(&analysis) };
     // Free the parsed arguments first, because they can be many times larger than the copies made
     // below.
     drop(analysis);

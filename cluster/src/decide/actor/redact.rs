@@ -154,6 +154,11 @@ pub fn redact_for_storage(
         Finding { object, why, ..*original_finding }
     };
     let findings = attributes.findings.iter().map(redact_finding).collect();
+    let redact_harm = |harm: &String| match attributes.findings.iter().find(|finding| finding.why == *harm) {
+        Some(finding) => redact_finding(finding).why,
+        None => redact(harm, Form::Plain),
+    };
+    let harms = attributes.harms.iter().map(redact_harm).collect();
     let redact_target = |target: &Target| Target { object: redact_object(&target.object), ..target.clone() };
     let mut targets: Vec<Target> = attributes.targets.iter().map(redact_target).collect();
     let results_json = redact(&attributes.results_json, Form::Json);
@@ -174,7 +179,10 @@ pub fn redact_for_storage(
     }
 
     let redacted = Action { args_json, context_json, resource_id, user, ..action };
-    (abridge(detectors, redacted), AnalysisAttributesV1 { name_lists, findings, targets, results_json, ..attributes })
+    (
+        abridge(detectors, redacted),
+        AnalysisAttributesV1 { name_lists, findings, harms, targets, results_json, ..attributes },
+    )
 }
 
 /// Returns `true` if a span of the arguments may overlap a shell tool's command.

@@ -17,7 +17,7 @@ pub fn mask(
     action: &Action,
     attributes: &mut AnalysisAttributesV1,
 ) -> Option<Action> {
-    let AnalysisAttributesV1 { external, name_lists, findings, targets, .. } = attributes;
+    let AnalysisAttributesV1 { external, name_lists, findings, harms, targets, .. } = attributes;
     let spans = &external.as_ref()?.spans;
     if spans.is_empty() || level < Redaction::Standard {
         return None;
@@ -34,7 +34,7 @@ pub fn mask(
     }
     let finding_texts = findings.iter_mut().flat_map(|finding| [&mut finding.object, &mut finding.why]);
     let target_texts = targets.iter_mut().map(|target| &mut target.object);
-    for text in name_lists.iter_mut().flatten().chain(finding_texts).chain(target_texts) {
+    for text in name_lists.iter_mut().flatten().chain(finding_texts).chain(harms).chain(target_texts) {
         let lower_case = text.to_lowercase();
         if let Some((_, label)) = values.iter().find(|(value, _)| lower_case.contains(value.as_str())) {
             *text = format!("[{label}]");

@@ -229,6 +229,7 @@ impl EventFormatter<'_> {
         let id = format!("evt_{}_{suffix}", hex::encode(&self.record.leaf.hash()[..12]));
         let mut event = Event::unlogged(kind, id, item.at_ns, String::new(), String::new());
 
+        event.add("harms", "Harm", details.summary.as_ref().map(|summary| summary.harms.clone()));
         event.add("cluster", "", self.notifications.options.cluster.as_str());
         event.add("tenant", "Tenant", &*item.tenant);
         event.add("agent", "", details.agent.clone());

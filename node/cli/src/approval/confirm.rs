@@ -42,7 +42,8 @@ fn describe_change(answer: Answer, id: DecisionId, view: Option<&ApprovalView>) 
         Answer::Withdraw => "Withdraw the answer to",
     };
     let change = match view.and_then(|view| view.summary.as_ref()) {
-        Some(summary) => format!("{verb} \"{}\" (request {id})", summary.text),
+        Some(summary) if summary.harms.is_empty() => format!("{verb} \"{}\" (request {id})", summary.text),
+        Some(summary) => format!("{verb} \"{}\" (request {id}: {})", summary.text, summary.harms.join("; ")),
         None => format!("{verb} request {id}"),
     };
 

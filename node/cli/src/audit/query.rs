@@ -413,8 +413,9 @@ pub fn entry_cells(entry: &EntryView) -> [String; 8] {
         (kind, None) => format!("({kind})"),
     };
     let source = details.source.as_ref().map(|source| format!("target named in {}", source.entry));
-    let notes = decision_reasons(entry)
-        .into_iter()
+    let harms = details.summary.iter().flat_map(|summary| &summary.harms).cloned();
+    let notes = harms
+        .chain(decision_reasons(entry))
         .chain(detail_notes(entry))
         .chain(control_changes(entry).map(|(_, text)| text));
     row![

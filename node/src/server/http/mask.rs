@@ -22,7 +22,7 @@ use nethical_protocol::control::Redaction;
 use nethical_protocol::json::Json;
 
 /// The fields of a stored action that contain its content, and that are therefore masked.
-const CONTENT_FIELDS: [&str; 3] = ["args", "context", "resource"];
+const CONTENT_FIELDS: [&str; 4] = ["args", "context", "harms", "resource"];
 
 /// The built-in detectors.
 pub(super) static DETECTORS: LazyLock<Detectors> = LazyLock::new(Detectors::new);
