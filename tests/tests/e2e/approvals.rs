@@ -74,19 +74,22 @@ fn pages_of_large_actions_are_cut_by_bytes_without_skipping_any() {
 }
 
 #[test]
-fn an_answer_after_an_erasure_does_not_store_its_reason() {
+fn a_change_after_an_erasure_does_not_store_its_reason() {
     let cluster = Cluster::start_one_node().expect("a cluster");
     let directory = tempfile::tempdir().expect("a directory");
     let bundle = directory.path().join("asks.cedar");
     std::fs::write(&bundle, ESCALATING_POLICY).expect("written");
     ok(&cluster, 1, &["policy", "put", &bundle.display().to_string(), "--activate", "--force"]);
+    // An erasure closes the open approvals, but a denied one can still be changed.
     let [erased, kept] = ["noor", "piet"].map(|user| {
         let body = json!({
             "tenant": "bank", "agent_id": "a", "kind": "tool_call", "name": "wire",
             "args": { "to": user }, "context": { "user": user },
         });
         let (_, decision) = cluster.post(1, "/v1/decisions", body.to_string().as_bytes()).expect("an answer");
-        decision["approval"]["id"].as_str().expect("an id").to_owned()
+        let id = decision["approval"]["id"].as_str().expect("an id").to_owned();
+        ok(&cluster, 1, &["approval", "deny", &id, "--approver", "ben"]);
+        id
     });
     ok(&cluster, 1, &["audit", "erase", "--tenant", "bank", "--person", "noor"]);
 

@@ -9,6 +9,7 @@ mod acceptance;
 mod adjustments;
 mod agent_homes;
 mod apply;
+mod approval_lifecycle;
 mod approvals;
 mod authorization;
 mod backup;

@@ -85,7 +85,7 @@ fn an_approved_payee_needs_no_further_approval_until_it_is_revoked() {
     assert_eq!(shown["targets"][0]["usage"], "send_money (sends, spends)", "{shown}");
     assert_eq!(shown["scope"], json!({ "agent": "clerk", "user": "ben" }));
 
-    let remembered = approve(cluster, &asked, " --reason invoice")["remembered"].take();
+    let remembered = approve(cluster, &asked, " --reason invoice --remember")["remembered"].take();
     assert_eq!(remembered[0]["target"], shown["targets"][0]);
     assert_eq!(json!(listed(cluster, "")), remembered);
     let again = pay(cluster, "ben", ROOFER, 55);
@@ -128,10 +128,10 @@ fn a_payee_is_not_approved_for_another_user_another_use_or_another_rule() {
 }
 
 #[test]
-fn an_approval_for_one_time_and_its_repetition_remember_nothing() {
+fn an_approval_remembers_nothing_by_default_or_when_it_is_repeated() {
     let cluster = &Cluster::start_one_node().expect("a cluster");
     let asked = pay(cluster, "ben", ROOFER, 40);
-    for options in [" --once", ""] {
+    for options in ["", " --remember"] {
         assert_eq!(approve(cluster, &asked, options)["remembered"], Value::Null, "{options}");
     }
 
@@ -142,8 +142,23 @@ fn an_approval_for_one_time_and_its_repetition_remember_nothing() {
 #[test]
 fn approving_one_anonymous_payment_does_not_trust_the_payee_for_other_visitors() {
     let cluster = &Cluster::start_one_node().expect("a cluster");
-    assert_eq!(approve(cluster, &pay(cluster, "", ROOFER, 40), "")["remembered"], Value::Null);
-    assert_eq!(pay(cluster, "", ROOFER, 41)["verdict"], "escalate");
+    let id = pay(cluster, "", ROOFER, 40)["approval"]["id"].take();
+    let (_, refusal) = run(cluster, &format!("approval approve {} --approver ann --remember", text(&id)));
+    assert!(refusal.to_string().contains("no user or no address"), "{refusal}");
+    assert_eq!(pay(cluster, "", ROOFER, 40)["verdict"], "escalate");
+}
+
+#[test]
+fn withdrawing_or_denying_an_approval_revokes_the_addresses_that_it_remembered() {
+    let cluster = &Cluster::start_one_node().expect("a cluster");
+    for (verb, user) in [("withdraw", "ben"), ("deny", "wren")] {
+        let asked = pay(cluster, user, ROOFER, 40);
+        approve(cluster, &asked, " --remember");
+        ok(cluster, &format!("approval {verb} {} --approver ann", text(&asked["approval"]["id"])));
+        for amount in [40, 41] {
+            assert_eq!(pay(cluster, user, ROOFER, amount)["allowed"], false, "{verb} {amount}");
+        }
+    }
 }
 
 #[test]
