@@ -107,6 +107,14 @@ class AsyncNethical:
             decision = await self.acquire(partial(self.sync.resubmit, decision), self._release)
         return decision.check()
 
+    async def get_approval(self, approval: str) -> Mapping[str, Any]:
+        """Return an approval request that this API key has opened. See `Nethical.get_approval`."""
+        return await self.run(self.sync.get_approval, approval)
+
+    async def cancel_approval(self, approval: str, reason: str | None = None) -> Mapping[str, Any]:
+        """Cancel an approval request that this API key has opened. See `Nethical.cancel_approval`."""
+        return await self.run(self.sync.cancel_approval, approval, reason)
+
     async def observe(self, source: str, content: Any, *, user: bool = False, session: str | None = None) -> Decision:
         """Submit content for inspection before the agent reads it. See `Nethical.observe`."""
         return await self.run(self.sync.observe, source, content, user=user, session=session)

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from functools import partial
 from types import EllipsisType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
+from urllib.parse import quote
 
 from . import task, tracing
 from .asynchronous import AsyncNethical
@@ -240,6 +241,25 @@ class Nethical:
             return False  # This node does not support dry runs.
         return is_still_pending(answer)
 
+    def get_approval(self, approval: str) -> Mapping[str, Any]:
+        """Return an approval request that this API key has opened, with its `state` and `expires_at_ns`.
+
+        Raises `Refused` if the request does not exist or belongs to another key.
+        """
+        return self._ask_about_approval("GET", quote(approval, safe=""), None)
+
+    def cancel_approval(self, approval: str, reason: str | None = None) -> Mapping[str, Any]:
+        """Cancel an approval request that this API key has opened, and return it.
+
+        Raises `Refused` unless the request is pending, approved but unused, or already cancelled.
+        """
+        body = {"reason": reason} if reason else {}
+        return self._ask_about_approval("POST", f"{quote(approval, safe='')}/cancel", body)
+
+    def _ask_about_approval(self, method: str, path: str, body: Mapping[str, Any] | None) -> Mapping[str, Any]:
+        about = {"tenant": self.tenant, "agent_id": self.agent}
+        return self._cluster.ask(f"/v1/approvals/{path}", body, new_id(), _approval, method, about)
+
     def observe(self, source: str, content: Any, *, user: bool = False, session: str | None = None) -> Decision:
         """Submit content for inspection before the agent reads it.
 
@@ -400,6 +420,12 @@ class Nethical:
             return repeated(reply.body, request)
 
         return self._cluster.ask(path, request, str(request["request_id"]), parse_reply)
+
+
+def _approval(reply: Reply) -> Mapping[str, Any]:
+    if not isinstance(reply.body.get("state"), str):
+        raise Unreadable("the response is not an approval request")
+    return reply.body
 
 
 def _settled(reply: Reply) -> None:

@@ -105,6 +105,9 @@ class FakeNode:
                 self.respond(*(entry(request) if callable(entry) else entry))
 
             def do_GET(self) -> None:
+                if self.path != "/readyz":
+                    node.keys.append(self.headers["authorization"])
+                    return self.respond(*node.read(self.path))
                 assert "authorization" not in self.headers
                 self.respond(*node.health)
 
@@ -127,6 +130,10 @@ class FakeNode:
         self.server.daemon_threads = True
         self.url = f"http://127.0.0.1:{self.server.server_port}"
         threading.Thread(target=self.server.serve_forever, args=(0.01,), daemon=True).start()
+
+    def read(self, path: str) -> Answer:
+        """Respond to a `GET` request other than a health check."""
+        return problem("not-found", "refused", 404)
 
     @property
     def requests(self) -> list[dict[str, Any]]:
@@ -174,3 +181,53 @@ class FakeNode:
     def __exit__(self, *_: object) -> None:
         self.server.shutdown()
         self.server.server_close()
+
+
+class ApprovalNode(FakeNode):
+    """A node on which the tool `refund` needs approval. An approval covers one set of facts."""
+
+    def __init__(self) -> None:
+        super().__init__(self._answer)
+        #: The state of each approval. Their ids are `4.1.0`, `4.1.1` and so on.
+        self.states: list[str] = []
+        self.can_cancel = True
+        self._facts: list[Any] = []
+        self._lock = threading.Lock()
+
+    def read(self, path: str) -> Answer:
+        number = int(path.split(".")[-1])
+        return 200, {"id": f"4.1.{number}", "state": self.states[number]}
+
+    def _answer(self, request: dict[str, Any]) -> Answer:
+        with self._lock:
+            if request.get("name") == "refund":
+                return self._decide(request)
+            if "request_id" in request:
+                return allows(request)
+            return self._cancel(next(path for path, body in self.asked if body is request).removesuffix("/cancel"))
+
+    def _cancel(self, path: str) -> Answer:
+        number = int(path.split(".")[-1])
+        if not self.can_cancel or self.states[number] not in ("pending", "approved", "cancelled"):
+            return problem("approval-conflict", "refused", 409)
+        self.states[number] = "cancelled"
+        return self.read(path)
+
+    def _decide(self, request: dict[str, Any]) -> Answer:
+        named = self.states[int(request["approval"].split(".")[-1])] if "approval" in request else "pending"
+        if named not in ("pending", "approved"):
+            code = f"approval-{named if named in ('expired', 'denied') else 'ended'}"
+            return answers(verdict="block", allowed=False, reasons=[{"code": code}])(request)
+
+        facts, is_dry_run = request.get("context", {}).get("facts"), "mode" in request["options"]
+        for number, state in enumerate(self.states):
+            if self._facts[number] == facts and state == "approved":
+                self.states[number] = state if is_dry_run else "used"
+                return allows(request)
+            if self._facts[number] == facts and state == "pending":
+                return 200, waits(request)[1] | {"approval": {"id": f"4.1.{number}", "state": state}}
+        if is_dry_run:
+            return answers(verdict="escalate", allowed=False)(request)
+        self.states.append("pending")
+        self._facts.append(facts)
+        return 200, escalates(request)[1] | {"approval": {"id": f"4.1.{len(self.states) - 1}", "state": "pending"}}

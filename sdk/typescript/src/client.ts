@@ -89,6 +89,13 @@ export interface Permit<A extends object> {
   unused(): void;
 }
 
+/** An approval request, as its requester sees it. The HTTP API reference describes the other fields. */
+export interface Approval extends Json {
+  readonly id: string;
+  /** For example `pending`, `approved`, `denied`, `expired`, `used` or `cancelled`. */
+  readonly state: string;
+}
+
 /** A client for a Nethical cluster. Its methods return only if the action is allowed, and throw otherwise. */
 export class Nethical {
   readonly agent: string | undefined;
@@ -219,6 +226,29 @@ export class Nethical {
       if (error instanceof Refused) return false; // This node does not support dry runs.
       throw error;
     }
+  }
+
+  /** Returns an approval request that this API key has opened. Throws `Refused` for any other id. */
+  async getApproval(approval: string): Promise<Approval> {
+    return this.#askAboutApproval(encodeURIComponent(approval), null);
+  }
+
+  /**
+   * Cancels an approval request that this API key has opened, and returns it.
+   *
+   * Throws `Refused` unless the request is pending, approved but unused, or already cancelled.
+   */
+  async cancelApproval(approval: string, reason?: string): Promise<Approval> {
+    return this.#askAboutApproval(`${encodeURIComponent(approval)}/cancel`, { reason });
+  }
+
+  async #askAboutApproval(path: string, request: Json | null): Promise<Approval> {
+    const check = ({ body }: { body: Json }) => {
+      if (typeof body.state !== "string") throw new Unreadable("the response is not an approval request");
+      return body as Approval;
+    };
+    const about = { tenant: this.#tenant, agent_id: this.agent };
+    return this.#cluster.ask(`/v1/approvals/${path}`, request, newId(), check, about);
   }
 
   /** Runs `code` only if the action is allowed, and settles the reserved costs afterwards. */

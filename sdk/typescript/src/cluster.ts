@@ -63,10 +63,16 @@ export class Cluster {
    *
    * Throws `Refused` if the cluster rejects the request, and `Unavailable` if the deadline passes or all
    * circuit breakers are open. If the request does not contain a tenant and agent, as with a settlement,
-   * `about` supplies them for routing.
+   * `about` supplies them for routing. A `request` of `null` is sent as `GET`.
    */
-  async ask<T>(path: string, request: Json, requestId: string, read: (reply: Reply) => T, about = request): Promise<T> {
-    const body = encoded(request, requestId);
+  async ask<T>(
+    path: string,
+    request: Json | null,
+    requestId: string,
+    read: (reply: Reply) => T,
+    about = request ?? {},
+  ): Promise<T> {
+    const body = request && encoded(request, requestId);
     let health = this.#monitor ? await this.#monitor.current() : "up";
     if (health === "unreachable") throw new Unavailable("no node is reachable", requestId, false, true);
 

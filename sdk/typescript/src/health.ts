@@ -5,7 +5,7 @@
  * therefore also asks every node for `/readyz`, which carries no input and is exempt from admission control.
  */
 
-import { GATEWAY_ERRORS, TransportError, type Node } from "./node.js";
+import { GATEWAY_ERRORS, READINESS_PATH, TransportError, type Node } from "./node.js";
 import type { Routes } from "./routes.js";
 
 /** The error codes that a lost quorum causes. A node that has restarted without a quorum is `not-ready`. */
@@ -62,7 +62,7 @@ export class HealthMonitor {
 
   async #checkNode(node: Node): Promise<Health> {
     try {
-      const { status, body } = await node.ask("/readyz", null, this.routes.attemptMs);
+      const { status, body } = await node.ask(READINESS_PATH, null, this.routes.attemptMs);
       if (!("ready" in body)) return GATEWAY_ERRORS.includes(status) && !("class" in body) ? "unreachable" : "up";
 
       node.breaker.close();

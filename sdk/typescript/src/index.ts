@@ -2,7 +2,7 @@
 
 export type { AdapterOptions, Pause } from "./adapter.js";
 export { governModel, governTools } from "./ai.js";
-export { Nethical, type Permit, type Settings } from "./client.js";
+export { Nethical, type Approval, type Permit, type Settings } from "./client.js";
 export { AgentTerminated, Denied, NeedsApproval, type Decision, type Observed } from "./decision.js";
 export { Misconfigured, NethicalError, Refused, ToolFailed, Unavailable, Withheld } from "./errors.js";
 export type { ToolResult } from "./generator.js";

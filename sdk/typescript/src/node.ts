@@ -7,6 +7,7 @@ import { Misconfigured } from "./errors.js";
 
 /** The HTTP statuses with which a proxy reports that it cannot reach a node. */
 export const GATEWAY_ERRORS = [502, 503, 504];
+export const READINESS_PATH = "/readyz";
 
 /** An attempt got no response from a node. */
 export class TransportError extends Error {
@@ -75,10 +76,10 @@ export class Node {
     this.#headers = { "content-type": "application/json", ...(key ? { authorization: `Bearer ${key}` } : {}) };
   }
 
-  /** Sends a request once, and waits up to `waitMs` for the response. A request without a body is a health check. */
+  /** Sends a request once, and waits up to `waitMs` for the response. A request without a body uses `GET`. */
   async ask(path: string, body: string | null, waitMs: number): Promise<Reply> {
     // A health check omits the API key, which a node without a quorum cannot validate.
-    const head = body === null ? { method: "GET" } : { method: "POST", headers: this.#headers };
+    const head = { method: body === null ? "GET" : "POST", headers: path === READINESS_PATH ? {} : this.#headers };
     const signal = AbortSignal.timeout(Math.max(1, Math.ceil(waitMs)));
     try {
       if (this.#ca) return await this.#askWithCa(head, path, body, signal);

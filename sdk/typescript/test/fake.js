@@ -76,17 +76,17 @@ export const problem = (code, kind, status, more = {}) => [
 export async function fakeNode(test, ...script) {
   const [requests, paths, keys] = [[], [], []];
   const server = createServer(async (incoming, outgoing) => {
-    if (incoming.method === "GET") {
+    if (incoming.url === "/readyz") {
       const [status, body] = incoming.headers.authorization ? problem("not-ready", "retry", 503) : node.health;
       return outgoing.writeHead(status).end(JSON.stringify(body));
     }
     let text = "";
     for await (const part of incoming) text += part;
-    requests.push(JSON.parse(text));
+    requests.push(incoming.method === "GET" ? {} : JSON.parse(text));
     paths.push(incoming.url);
     keys.push(incoming.headers.authorization);
     const entry = script.length > 1 ? script.shift() : script[0];
-    const [status, body, headers] = typeof entry === "function" ? entry(requests.at(-1)) : entry;
+    const [status, body, headers] = typeof entry === "function" ? entry(requests.at(-1), incoming.url) : entry;
     if (status === 0) return incoming.socket.destroy();
     outgoing.writeHead(status, headers).end(typeof body === "string" ? body : JSON.stringify(body));
   });
@@ -108,4 +108,50 @@ export async function fakeNode(test, ...script) {
   };
   const node = { script, requests, paths, keys, url, guard, outcomes, modelCalls, tasks, health: READY, goDown };
   return node;
+}
+
+/**
+ * Starts a node on which tool calls need approval. An approval covers one set of facts.
+ *
+ * `states` has the state of each approval. Their ids are `4.1.0`, `4.1.1` and so on.
+ */
+export async function approvalNode(test) {
+  const [states, covered] = [[], []];
+  const numberIn = (text) => Number(text.match(/4\.1\.(\d+)/)[1]);
+  const view = (number) => ({ id: `4.1.${number}`, state: states[number] });
+
+  const cancel = (number) => {
+    const isValid = node.canCancel && ["pending", "approved", "cancelled"].includes(states[number]);
+    if (!isValid) return problem("approval-conflict", "refused", 409);
+    states[number] = "cancelled";
+    return [200, view(number)];
+  };
+  const decide = (request) => {
+    const named = request.approval ? states[numberIn(request.approval)] : "pending";
+    if (!["pending", "approved"].includes(named)) {
+      const code = `approval-${["expired", "denied"].includes(named) ? named : "ended"}`;
+      return { verdict: "block", allowed: false, reasons: [{ code }] };
+    }
+
+    const [facts, isDryRun] = [JSON.stringify(request.context?.facts), "mode" in request.options];
+    const escalation = { verdict: "escalate", allowed: false };
+    const reasons = [{ code: "approval-pending" }];
+    for (const [number, state] of states.entries()) {
+      if (covered[number] !== facts) continue;
+      if (state === "pending") return { ...escalation, approval: view(number), reasons };
+      if (state !== "approved") continue;
+      if (!isDryRun) states[number] = "used";
+      return {};
+    }
+    if (isDryRun) return escalation;
+    covered.push(facts);
+    return { ...escalation, approval: view(states.push("pending") - 1) };
+  };
+
+  const node = await fakeNode(test, (request, path) => {
+    if (path.endsWith("/cancel")) return cancel(numberIn(path));
+    if (path.startsWith("/v1/approvals/")) return [200, view(numberIn(path))];
+    return answers(request.kind === "tool_call" ? decide(request) : {})(request);
+  });
+  return Object.assign(node, { states, canCancel: true });
 }
