@@ -19,11 +19,11 @@ from . import task, tracing
 from .asynchronous import AsyncNethical
 from .backoff import pauses
 from .cluster import Cluster
-from .decision import Decision, Denied, Unreadable, is_still_pending, read, repeated
+from .decision import Decision, Denied, Unreadable, has_reason, read, repeated
 from .errors import Misconfigured, NethicalError, Refused, ToolFailed, Unavailable, Withheld
 from .fail_open import FailOpen
 from .node import Reply
-from .permit import Permit, settle_or_log
+from .permit import Permit, cancel_or_log, settle_or_log
 from .profile import connection
 from .request import Options, action, announced, inspectable, new_id, plain, result_context, with_ttl
 from .scope import Facts, Scope, User, current, entered, failing_closed, with_facts
@@ -192,9 +192,10 @@ class Nethical:
             merged["session"] = session
         if cost := options.get("cost"):
             merged["cost"] = with_ttl(cost, self.ttl_s)
+        is_shared = merged.pop("shares_approval", False)
         request = self._scoped(scope, action(self.tenant, name, args, **merged))
         self.guarded_tools.warn_of_unknown(scope.listed, name)
-        return self._decided("/v1/decisions", request | {"options": {"deadline_ms": self._node_wait_ms}})
+        return self._submit(request | {"options": {"deadline_ms": self._node_wait_ms}}, is_shared)
 
     def action(self, name: str, args: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Permit:
         """Authorize a block of code: `with guard.action("refund", {"cents": 500}) as permit: …`.
@@ -216,7 +217,7 @@ class Nethical:
     def wait_for_approval(self, decision: Decision, timeout: float = 3600.0) -> Decision:
         """Wait for a person to approve an action, and return the decision that allows it.
 
-        Raises `Denied` if the approver denies the action, and `NeedsApproval` if the approval is still
+        Raises `Denied` if the request is denied, expires or is cancelled, and `NeedsApproval` if it is still
         pending after `timeout` seconds.
         """
         for pause in pauses(timeout):
@@ -229,8 +230,37 @@ class Nethical:
     def resubmit(self, decision: Decision) -> Decision:
         """Submit an escalated action again. Returns `decision` if its approval is still pending."""
         request = {**decision.request, "request_id": new_id()}
+        if decision.approval:
+            request["approval"] = decision.approval
         with failing_closed():
-            return decision if self._still_waits(request) else self._decided("/v1/decisions", request)
+            # This call has not run, so only an identical one can have used its approval.
+            return decision if self._still_waits(request) else self._submit(request, is_shared=True)
+
+    def _submit(self, request: Mapping[str, Any], is_shared: bool) -> Decision:
+        """Request a decision for an action, which may name the approval request for which it has paused."""
+        decision = self._decided("/v1/decisions", request)
+        named = request.get("approval")
+        if not named:
+            return decision
+
+        if decision.approval not in (None, named):
+            cancel_or_log(self, named, f"superseded by approval {decision.approval}")
+        if has_reason(decision.answer, "approval-ended"):
+            unnamed = {field: value for field, value in request.items() if field != "approval"}
+            if self._was_ended_by_identical_call(named, unnamed, is_shared):
+                with failing_closed():
+                    return self._decided("/v1/decisions", unnamed | {"request_id": new_id()})
+        return decision
+
+    def _was_ended_by_identical_call(self, approval: str, unnamed: Mapping[str, Any], is_shared: bool) -> bool:
+        """Return whether another call has used the request, or has replaced it with one that covers this call."""
+        try:
+            state = self.get_approval(approval)["state"]
+        except Refused:
+            return False  # The request is no longer stored.
+        if state == "used":
+            return is_shared
+        return state == "cancelled" and self._still_waits(unnamed)
 
     def _still_waits(self, request: Mapping[str, Any]) -> bool:
         """Check whether an approval is still pending, using a dry run, which records nothing and permits no action."""
@@ -239,7 +269,7 @@ class Nethical:
             answer = self._cluster.ask("/v1/decisions", dry_run, dry_run["request_id"], lambda reply: reply.body)
         except Refused:
             return False  # This node does not support dry runs.
-        return is_still_pending(answer)
+        return has_reason(answer, "approval-pending")
 
     def get_approval(self, approval: str) -> Mapping[str, Any]:
         """Return an approval request that this API key has opened, with its `state` and `expires_at_ns`.

@@ -15,6 +15,13 @@ from .errors import NethicalError
 #: Obligations that the cluster fulfils itself when it records the decision.
 _MET_BY_CLUSTER = frozenset({"log-full", "notify", "redact-logs"})
 _REASONS_SHOWN_MAX = 3
+#: The final messages for a call whose approval request is over, by reason code. Repeating it would open a new request.
+_FINAL_TEXTS = {
+    "approval-expired": "Denied: the approval request has expired, so the call did not run. "
+    "Tell the user, and repeat the call only if they ask for it",
+    "approval-ended": "Denied: the approval request has been used, cancelled or closed. "
+    "The call may already have run, so check that before you repeat it",
+}
 
 
 class Unreadable(Exception):
@@ -185,6 +192,9 @@ def _text(answer: Mapping[str, Any], allowed: bool, lack: str | None, approval: 
         return f"Denied, and the agent is terminated{why} {where}."
     if answer["verdict"] == "terminate":
         return f"Denied, and this run is terminated{why} {where}."
+    for code, text in _FINAL_TEXTS.items():
+        if has_reason(answer, code):
+            return f"{text} {where}."
     return f"Denied{why}{_wait(answer)} {where}."
 
 
@@ -199,9 +209,9 @@ def _given(answer: Mapping[str, Any]) -> list[Mapping[str, Any]]:
     return [reason for reason in reasons if isinstance(reason, Mapping)] if isinstance(reasons, list) else []
 
 
-def is_still_pending(dry_run: Mapping[str, Any]) -> bool:
-    """Return whether a dry run found a pending approval. After an approval has ended, the action needs a new one."""
-    return any(reason.get("code") == "approval-pending" for reason in _given(dry_run))
+def has_reason(answer: Mapping[str, Any], code: str) -> bool:
+    """Return whether the response lists a reason with this code."""
+    return any(reason.get("code") == code for reason in _given(answer))
 
 
 def _pending(answer: Mapping[str, Any]) -> str | None:

@@ -45,11 +45,6 @@ _CHECKPOINTER = "__pregel_checkpointer"
 _RESUMING = "__pregel_resuming"
 #: The key under which an interrupt's value has the tools of the run's task.
 _TASK = "task_tools"
-#: Replaces the cluster's advice to submit the action again.
-_MISMATCH = (
-    "Denied: the approval has been used, has expired, or no longer matches the call. "
-    "The call may already have run, so check that before you repeat it."
-)
 
 #: True if resuming the current tool call, or one that encloses it, would also repeat other tool calls.
 _has_siblings: ContextVar[bool] = ContextVar("nethical_has_siblings", default=False)
@@ -260,11 +255,6 @@ def _pausing(request: ToolCallRequest) -> Iterator[None]:
         # `interrupt` returns once for each earlier resume value. These are ignored: only the cluster can approve.
         while True:
             interrupt(pause)
-    except Denied as denial:
-        reasons = denial.decision.answer.get("reasons") or ()
-        if not denial.ends_run and any(reason.get("code") == "approval-mismatch" for reason in reasons):
-            raise Denied(replace(denial.decision, text=_MISMATCH)) from None
-        raise
 
 
 def _task_to_save(config: Mapping[str, Any]) -> Task | None:

@@ -76,6 +76,14 @@ class Permit:
             await asyncio.shield(self._client.aio.run(self._settle))
 
 
+def cancel_or_log(client: Client, approval: str, reason: str) -> None:
+    """Cancel an approval request. A failure is only logged, so that it does not replace the caller's result."""
+    try:
+        client.cancel_approval(approval, reason)
+    except NethicalError as failure:
+        _LOG.error("failed to cancel approval %s (%s): %s", approval, reason, failure)
+
+
 def settle_or_log(client: Client, decision: Decision, used: Mapping[str, float] | None) -> None:
     """Settle a reservation, if any. A failure is only logged, so that it does not replace the caller's result."""
     if not decision.is_reserved:

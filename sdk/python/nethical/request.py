@@ -45,8 +45,11 @@ class Options(TypedDict, total=False):
     region: str
     #: Allows the action to use the capacity that limits set aside for critical actions.
     critical: bool
-    #: The id of the expected approval. If it does not apply, an escalated action is blocked and no approval opens.
+    #: The id of the approval request for which the call has paused. If that request has ended, the denial is final.
+    #: If the call has changed, a new request opens, and the client cancels this one.
     approval: str
+    #: Set if identical calls wait for `approval`. If another of them has used it, this call gets a new request.
+    shares_approval: bool
     #: A UUIDv7 or ULID that serves as an idempotency key: a retry with the same id returns the original decision.
     request_id: str
 

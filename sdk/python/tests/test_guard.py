@@ -118,13 +118,9 @@ def test_an_approved_action_is_submitted_again(monkeypatch: pytest.MonkeyPatch) 
     with FakeNode(escalates, waits, allows) as node:
         assert node.guard(approval_wait=5).tool(lambda cents: cents)(7) == 7
     asked, *again = node.requests
-    assert all("approval" not in request for request in node.requests)
+    assert [request.get("approval") for request in node.requests] == [None, "4.1.6", "4.1.6", "4.1.6"]
     assert [request["options"].get("mode") for request in again] == ["dry_run", "dry_run", None]
     assert len({request["request_id"] for request in node.requests}) == 4 and again[2]["args"] == asked["args"]
-    # If the approval has expired or another caller has used it, the client asks for a new one.
-    with FakeNode(escalates, escalates, escalates, allows) as node:
-        assert node.guard(approval_wait=5).authorize("refund")
-    assert [request["options"].get("mode") for request in node.requests] == [None, "dry_run", None, "dry_run", None]
     # If a node does not support dry runs, the client polls with real decision requests.
     with FakeNode(escalates, problem("malformed-request", "refused", 400), waits, allows) as node:
         assert asyncio.run(node.guard(approval_wait=5).aio.authorize("refund"))

@@ -170,7 +170,7 @@ def test_langgraph_names_the_approval_unless_calls_share_it(shop: Shop, is_async
     model = Chat(calls=["refund"] * len(expected))
     graph = create_agent(model, [shop.refund], middleware=[shop.guard().langchain()], checkpointer=InMemorySaver())
     graph.invoke({"messages": ["hi"]}, THREAD)
-    shop.answer = answers(verdict="block", allowed=False, reasons=[{"code": "approval-mismatch", "detail": "ended"}])
+    shop.answer = answers(verdict="block", allowed=False, reasons=[{"code": "approval-ended", "detail": "ended"}])
     result = asyncio.run(graph.ainvoke(None, THREAD)) if is_async else graph.invoke(None, THREAD)
     assert [call.get("approval") for call in shop.tool_calls[len(expected) :]] == expected
     assert "may already have run" in result["messages"][-1].content

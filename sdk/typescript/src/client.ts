@@ -2,7 +2,7 @@
 
 import { Cluster, sleep } from "./cluster.js";
 import { PausedCalls } from "./continuation.js";
-import { checked, Denied, isObject, isStillPending, read, repeated, Unreadable } from "./decision.js";
+import { checked, Denied, hasReason, isObject, read, repeated, Unreadable } from "./decision.js";
 import type { Decision, Json } from "./decision.js";
 import { Misconfigured, NethicalError, Refused, ToolFailed, Unavailable, Withheld } from "./errors.js";
 import { FailOpen } from "./fail-open.js";
@@ -187,11 +187,12 @@ export class Nethical {
    * If the action requires approval, waits up to `approvalWaitMs` for a person to approve it.
    */
   async authorize(name: string, args: object = {}, options: Options = {}): Promise<Decision> {
-    const request = action(this.#tenant, name, args, { ...options, agent: options.agent ?? this.agent });
+    const { sharesApproval = false, ...sent } = options;
+    const request = action(this.#tenant, name, args, { ...sent, agent: options.agent ?? this.agent });
     if (options.cost) request.cost = withTtl(options.cost, this.ttlSeconds);
     // The node's deadline is 90% of the attempt timeout, so that it responds before the client tries another node.
     request.options = { deadline_ms: Math.max(1, Math.floor(this.#cluster.attemptMs * 0.9)) };
-    const decision = await this.#decided("/v1/decisions", await this.#scoped(request));
+    const decision = await this.#submit(await this.#scoped(request), sharesApproval);
     const waitMs = this.#settings.approvalWaitMs ?? 0;
     return decision.approval && waitMs > 0 ? this.waitForApproval(decision, waitMs) : checked(decision);
   }
@@ -199,7 +200,7 @@ export class Nethical {
   /**
    * Waits for a person to approve an action, and returns the decision that allows it.
    *
-   * Throws `Denied` if the approver denies the action, and `NeedsApproval` if the approval is still pending
+   * Throws `Denied` if the request is denied, expires or is cancelled, and `NeedsApproval` if it is still pending
    * after `timeoutMs`.
    */
   async waitForApproval(decision: Decision, timeoutMs = 3_600_000): Promise<Decision> {
@@ -208,11 +209,40 @@ export class Nethical {
     for (let left = timeoutMs; decision.approval && left > 0; left = until - performance.now()) {
       await sleep(Math.min(pause, left));
       pause = Math.min(pause * 1.5, POLL_MS_MAX);
-      const request = { ...decision.request, request_id: newId() };
+      const request = { ...decision.request, request_id: newId(), approval: decision.approval };
       if (await this.#stillWaits(request)) continue;
-      decision = await failingClosed(true, () => this.#decided("/v1/decisions", request));
+      // This call has not run, so only an identical one can have used its approval.
+      decision = await failingClosed(true, () => this.#submit(request, true));
     }
     return checked(decision);
+  }
+
+  /** Requests a decision for an action, which may name the approval request for which it has paused. */
+  async #submit(request: Json, isShared: boolean): Promise<Decision> {
+    const decision = await this.#decided("/v1/decisions", request);
+    const { approval: named, ...unnamed } = request;
+    if (typeof named !== "string") return decision;
+
+    if (decision.approval && decision.approval !== named) {
+      await cancelOrLog(this, named, `superseded by approval ${decision.approval}`);
+    }
+    const hasEnded = hasReason(decision.answer, "approval-ended");
+    if (hasEnded && (await this.#wasEndedByIdenticalCall(named, unnamed, isShared))) {
+      return failingClosed(true, () => this.#decided("/v1/decisions", { ...unnamed, request_id: newId() }));
+    }
+    return decision;
+  }
+
+  /** Returns true if another call has used the request, or has replaced it with one that covers this call. */
+  async #wasEndedByIdenticalCall(approval: string, unnamed: Json, isShared: boolean): Promise<boolean> {
+    try {
+      const { state } = await this.getApproval(approval);
+      if (state === "used") return isShared;
+      return state === "cancelled" && (await this.#stillWaits(unnamed));
+    } catch (error) {
+      if (error instanceof Refused) return false; // The request is no longer stored.
+      throw error;
+    }
   }
 
   /** Checks whether an approval is still pending, using a dry run, which records nothing and permits no action. */
@@ -221,7 +251,7 @@ export class Nethical {
     const dryRun: Json = { ...request, request_id: newId(), options };
     try {
       const answer = await this.#cluster.ask("/v1/decisions", dryRun, String(dryRun.request_id), ({ body }) => body);
-      return isStillPending(answer);
+      return hasReason(answer, "approval-pending");
     } catch (error) {
       if (error instanceof Refused) return false; // This node does not support dry runs.
       throw error;
@@ -452,4 +482,11 @@ export class Nethical {
       status === 200 ? read(body, request, supportedObligations) : repeated(body, request),
     );
   }
+}
+
+/** Cancels an approval request. A failure is only logged, so that it does not replace the caller's result. */
+export async function cancelOrLog(guard: Nethical, approval: string, reason: string): Promise<void> {
+  await guard.cancelApproval(approval, reason).catch((error: unknown) => {
+    console.error(`nethical: failed to cancel approval ${approval} (${reason}): ${String(error)}`);
+  });
 }

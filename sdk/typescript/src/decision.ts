@@ -71,6 +71,15 @@ export class Unreadable extends Error {}
 /** Obligations that the cluster fulfils itself when it records the decision. */
 const MET_BY_CLUSTER = new Set(["log-full", "notify", "redact-logs"]);
 const REASONS_SHOWN_MAX = 3;
+/** The final messages for a call whose approval request is over, by reason code. Repeating it would open a new one. */
+const FINAL_TEXTS = {
+  "approval-expired":
+    "Denied: the approval request has expired, so the call did not run. " +
+    "Tell the user, and repeat the call only if they ask for it",
+  "approval-ended":
+    "Denied: the approval request has been used, cancelled or closed. " +
+    "The call may already have run, so check that before you repeat it",
+};
 
 export function isObject(value: unknown): value is Json {
   return typeof value === "object" && value !== null && !Array.isArray(value);
@@ -166,6 +175,9 @@ function text(answer: Json, isGranted: boolean, lack: string | undefined, approv
   if (approval) return `Denied until a person approves it${why} (approval ${approval}).`;
   if (isAgentTerminated(answer)) return `Denied, and the agent is terminated${why} ${where}.`;
   if (answer.verdict === "terminate") return `Denied, and this run is terminated${why} ${where}.`;
+  for (const [code, final] of Object.entries(FINAL_TEXTS)) {
+    if (hasReason(answer, code)) return `${final} ${where}.`;
+  }
   return `Denied${why}${later(answer)} ${where}.`;
 }
 
@@ -191,9 +203,9 @@ function isAgentTerminated(answer: Json): boolean {
   return isObject(answer.agent) && answer.agent.state === "terminated";
 }
 
-/** Returns whether a dry run found a pending approval. After an approval has ended, the action needs a new one. */
-export function isStillPending(dryRun: Json): boolean {
-  return given(dryRun).some((reason) => reason.code === "approval-pending");
+/** Returns whether the response lists a reason with this code. */
+export function hasReason(answer: Json, code: string): boolean {
+  return given(answer).some((reason) => reason.code === code);
 }
 
 /** Returns the id of the action's pending approval. */

@@ -141,13 +141,6 @@ async function startOrInterrupt(
     return await failingClosed(isResumed, () => guard.start(toolCall.name, args, { approval }));
   } catch (error) {
     if (error instanceof Unavailable && isResumed && !currentScope().hasSiblings) keepResumable(error);
-    if (error instanceof Denied && !error.endsRun && isMismatch(error.decision)) {
-      // The cluster's own text advises submitting the action again.
-      const text =
-        "Denied: the approval has been used, has expired, or no longer matches the call. " +
-        "The call may already have run, so check that before you repeat it.";
-      throw new Denied({ ...error.decision, text });
-    }
     const interrupt = member(runtime, "interrupt");
     const canPause = typeof interrupt === "function" && !!configured(runtime, "__pregel_checkpointer");
     if (!(error instanceof NeedsApproval) || !canPause) throw error;
@@ -189,10 +182,6 @@ function expectedApproval(toolCall: Request["toolCall"], pauses: Json[]): string
   // Identical parallel calls share an approval. Those that do not get to use it need a new one.
   const isShared = pauses.filter((pause) => pause.approval === approval).length > 1;
   return typeof approval === "string" && !isShared ? approval : undefined;
-}
-
-function isMismatch({ answer }: Decision): boolean {
-  return [answer.reasons].flat().some((reason) => member(reason, "code") === "approval-mismatch");
 }
 
 /** See `ActiveScope.hasSiblings`. An agent with `version: "v1"` runs all calls of a message in one task. */

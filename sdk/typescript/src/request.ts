@@ -39,14 +39,19 @@ export interface Options {
   region?: string | undefined;
   /** Allows the action to use the capacity that limits set aside for critical actions. */
   critical?: boolean | undefined;
-  /** The id of the expected approval. If it does not apply, an escalated action is blocked and no approval opens. */
+  /**
+   * The id of the approval request for which the call has paused. If that request has ended, the denial is final.
+   * If the call has changed, a new request opens, and the client cancels this one.
+   */
   approval?: string | undefined;
+  /** Set if identical calls wait for `approval`. If another of them has used it, this call gets a new request. */
+  sharesApproval?: boolean | undefined;
   /** A UUIDv7 or ULID that serves as an idempotency key: a retry with the same id returns the original decision. */
   requestId?: string | undefined;
 }
 
 /** Maps each option to its field in the JSON request. */
-const MEMBERS: { [Name in keyof Required<Options>]: string } = {
+const MEMBERS: { [Name in Exclude<keyof Options, "sharesApproval">]: string } = {
   kind: "kind",
   agent: "agent_id",
   session: "session",
@@ -80,7 +85,7 @@ export function action(tenant: string | undefined, name: string, args: object, o
   const request: Json = { request_id: newId(), kind: "tool_call", tenant, name };
   for (const [option, value] of Object.entries(options)) {
     checkName("option", option, Object.keys(MEMBERS));
-    if (value !== undefined) request[MEMBERS[option as keyof Options]] = value;
+    if (value !== undefined) request[MEMBERS[option as keyof typeof MEMBERS]] = value;
   }
   checkName("kind", String(request.kind), KINDS);
   if (!request.agent_id) throw new Misconfigured("no agent name: pass `agent` or set NETHICAL_AGENT");

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { governAgent } from "../dist/index.js";
 import { ai, langchain, openai } from "./agents.js";
-import { allows, answers, denies, escalates, fakeNode } from "./fake.js";
+import { allows, answers, denies, escalates, fakeNode, problem } from "./fake.js";
 
 const skip = !process.env.NETHICAL_TEST_FRAMEWORKS && "needs the agent frameworks: run `sdk/test frameworks`";
 const said = (content) => [{ role: "user", content }];
@@ -13,7 +13,10 @@ const MIA = { user: "mia", session: "s", facts: (_, { order }) => ({ order }) };
 /** Defines a test with a node that answers tool calls with `shop.verdict`, and allows everything else. */
 function conversation(name, code) {
   test(name, { skip }, async (t) => {
-    const node = await fakeNode(t, (request) => (request.kind === "tool_call" ? shop.verdict : allows)(request));
+    const node = await fakeNode(t, (request, path) => {
+      if (path.startsWith("/v1/approvals")) return problem("not-found", "refused", 404);
+      return (request.kind === "tool_call" ? shop.verdict : allows)(request);
+    });
     const shop = {
       node,
       verdict: allows,
@@ -279,7 +282,7 @@ for (const [orders, expected] of [
     shop.verdict = escalates;
     const agent = await langchain(shop.guard, shop.refund, { onPause() {} });
     await shop.run(() => agent.say(said(orders)));
-    shop.verdict = answers({ verdict: "block", allowed: false, reasons: [{ code: "approval-mismatch" }] });
+    shop.verdict = answers({ verdict: "block", allowed: false, reasons: [{ code: "approval-ended" }] });
     const { history } = await shop.run(() => agent.resume({}));
     assert.equal(shop.calls().at(-1).approval, expected);
     assert.match(history.at(-2).content, /may already have run/);

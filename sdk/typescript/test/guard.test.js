@@ -100,19 +100,12 @@ test("an approved action is submitted again", async (t) => {
     node.requests.map(({ approval, options }) => [approval, options.mode]),
     [
       [undefined, undefined],
-      [undefined, "dry_run"],
-      [undefined, "dry_run"],
-      [undefined, undefined],
+      ["4.1.6", "dry_run"],
+      ["4.1.6", "dry_run"],
+      ["4.1.6", undefined],
     ],
   );
   assert.equal(new Set(node.requests.map((request) => request.request_id)).size, 4);
-  // If the approval has expired or another caller has used it, the client asks for a new one.
-  const ended = await fakeNode(t, escalates, escalates, escalates, allows);
-  await ended.guard(settings).authorize("refund");
-  assert.deepEqual(
-    ended.requests.map(({ options }) => options.mode),
-    [undefined, "dry_run", undefined, "dry_run", undefined],
-  );
   // If a node does not support dry runs, the client polls with real decision requests.
   const older = await fakeNode(t, escalates, problem("malformed-request", "refused", 400), waits, allows);
   await older.guard(settings).authorize("refund");
