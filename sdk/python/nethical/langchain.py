@@ -286,12 +286,11 @@ def _pauses(checkpoint: Any) -> dict[str, Any]:
 
 
 def _expected_approval(request: ToolCallRequest, all_pauses: Mapping[str, Any]) -> Options:
-    """Name the approval for which the call paused, so that a duplicate resume does not open another one."""
+    """Name the approval for which the call paused, so that its expiry or a duplicate resume opens no other."""
     pauses = {task: pause for task, pause in all_pauses.items() if pause.get("tool") == request.tool_call["name"]}
     approval = pauses.pop(_config(request).get("configurable", {}).get("__pregel_task_id"), {}).get("approval")
-    # Identical parallel calls share an approval. Those that do not get to use it need a new one.
     is_shared = any(pause.get("approval") == approval for pause in pauses.values())
-    return {"approval": approval} if isinstance(approval, str) and not is_shared else {}
+    return {"approval": approval, "shares_approval": is_shared} if isinstance(approval, str) else {}
 
 
 def _model_call(client: Client, request: ModelRequest[Any]) -> ModelCall:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import json
+from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
@@ -35,7 +36,7 @@ from .defaults import with_defaults
 from .errors import Misconfigured, NethicalError, Unavailable
 from .interface import Client
 from .permit import Permit
-from .request import plain
+from .request import Options, plain
 from .run import Run
 from .spend import UNNAMED, ModelCall
 
@@ -54,6 +55,8 @@ _APPROVAL = "_nethical_approval"
 #: The keys under which a paused run's session and task are saved, among the guardrail results of its `RunState`.
 _SESSION = "nethical_session"
 _TASK = "nethical_task"
+#: The key under which a paused call's id and approval are saved, in the same place.
+_PAUSE = "nethical_pause"
 #: This function is wrapped because the Agents SDK's hooks expose neither a run's model nor the model's failures.
 _resolve_model = run_loop.get_model
 #: These methods are wrapped because no hook encloses a run, or distinguishes it from the run of a sub-agent.
@@ -162,6 +165,8 @@ class _ActiveRun:
 
 
 _active: ContextVar[_ActiveRun | None] = ContextVar("nethical_openai_run", default=None)
+#: The options with which the current run resumes its paused calls, by call id. A sub-agent's run has its own.
+_paused: ContextVar[dict[str, Options]] = ContextVar("nethical_openai_paused")
 
 
 def _active_run() -> _ActiveRun:
@@ -195,10 +200,12 @@ def _running(agent: Any, input: Any, options: Mapping[str, Any]) -> Iterator[Non
     if active.client and (active.conversation or not active.run.has_history):
         session = active.run.session(active.conversation)
     token = _active.set(active)
+    paused_token = _paused.set(_saved_pauses(input))
     try:
         with scope.changed(session=session, delegated=True), scope.within(_saved_task(input)):
             yield
     finally:
+        _paused.reset(paused_token)
         _active.reset(token)
 
 
@@ -228,6 +235,15 @@ def _saved_task(input: Any) -> task.Task | None:
     return next((task.parse(tools) for tools in _saved(input, _TASK) if tools is not None), None)
 
 
+def _saved_pauses(input: Any) -> dict[str, Options]:
+    """Name the approval of each paused call, so that its expiry or a duplicate resume opens no other."""
+    latest = {pause["call"]: pause["approval"] for pause in reversed(_saved(input, _PAUSE)) if pause}
+    calls = [item.call_id for item in input.get_interruptions()] if latest else []
+    approvals = {call: latest[call] for call in calls if latest.get(call)}
+    counts = Counter(approvals.values())
+    return {call: {"approval": one, "shares_approval": counts[one] > 1} for call, one in approvals.items()}
+
+
 def _saved(input: Any, key: str) -> list[Any]:
     """Return the values that a paused run has saved under `key`, starting with the latest."""
     results = input._tool_input_guardrail_results if isinstance(input, RunState) else []
@@ -247,6 +263,7 @@ async def _check_approval(executor: Any, **step: Any) -> Any:
     if guardrail is None:
         return result
 
+    approval = None
     # A call of a sub-agent that has paused was decided when it started.
     inner_run = peek_agent_tool_run_result(step["raw_tool_call"], scope_id=executor.tool_state_scope_id)
     if result is None and not getattr(inner_run, "interruptions", None):
@@ -257,7 +274,8 @@ async def _check_approval(executor: Any, **step: Any) -> Any:
 
     may_pause = result is not None or getattr(tool, "_agent_instance", None)
     if may_pause:
-        saved = ToolGuardrailFunctionOutput.allow({_SESSION: scope.current().session, _TASK: scope.current().tools})
+        current, pause = scope.current(), {"call": call.tool_call_id, "approval": approval}
+        saved = ToolGuardrailFunctionOutput.allow({_SESSION: current.session, _TASK: current.tools, _PAUSE: pause})
         executor.tool_input_guardrail_results.append(ToolInputGuardrailResult(guardrail, saved))
     return result
 
@@ -296,6 +314,7 @@ async def _before(client: Client, observe: bool, data: ToolInputGuardrailData) -
 
     client = active.client_or(client)
     active.run.check_session(active.conversation, "`RunConfig(group_id=…)`")
+    options = _paused.get({}).pop(call.tool_call_id, {})
     try:
         args = _arguments(data)
         await _leave(call)
@@ -303,7 +322,7 @@ async def _before(client: Client, observe: bool, data: ToolInputGuardrailData) -
             if observe:
                 await client.aio.run(active.run.report_prompts, client)
             with scope.failing_closed(active.may_be_resumed):
-                permit = await Permit(client, call.tool_name, args, {}).start()
+                permit = await Permit(client, call.tool_name, args, options).start()
     except NeedsApproval as error:
         return ToolGuardrailFunctionOutput.reject_content(str(error), {"approval": error.decision.approval})
     except Unavailable as error:

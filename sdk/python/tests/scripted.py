@@ -11,7 +11,13 @@ from langchain_core.messages import AIMessage
 from langchain_core.outputs import ChatGeneration, ChatResult
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode, tools_condition
-from openai.types.responses import ResponseFunctionToolCall, ResponseOutputMessage, ResponseOutputText
+from openai.types.responses import (
+    Response,
+    ResponseCompletedEvent,
+    ResponseFunctionToolCall,
+    ResponseOutputMessage,
+    ResponseOutputText,
+)
 
 agents.set_tracing_disabled(True)
 
@@ -42,10 +48,13 @@ def custom_graph(governed: Any, tools: list[Any]) -> StateGraph:
 
 
 class Model(agents.Model):
+    #: How often the model calls each tool.
+    repetitions = 1
+
     async def get_response(self, system_instructions: Any, input: Any, *_: Any, tools: Any, **__: Any) -> Any:
         output: list[Any] = []
         if input[-1].get("role") == "user":
-            for tool in tools:
+            for tool in tools * self.repetitions:
                 args = '{"input": "written by a model"}' if "input" in tool.params_json_schema["properties"] else "{}"
                 call = {"call_id": uuid.uuid4().hex, "name": tool.name, "arguments": args}
                 output.append(ResponseFunctionToolCall(type="function_call", **call))
@@ -54,8 +63,10 @@ class Model(agents.Model):
         answer = ResponseOutputMessage(id="m", role="assistant", status="completed", type="message", content=[text])
         return agents.ModelResponse(output=output or [answer], usage=agents.Usage(), response_id=None)
 
-    def stream_response(self, *_: Any, **__: Any) -> Any:
-        raise NotImplementedError
+    async def stream_response(self, instructions: Any, input: Any, _: Any, tools: Any, *__: Any, **___: Any) -> Any:
+        output = (await self.get_response(instructions, input, tools=tools)).output
+        response = Response.model_construct(id="r", output=output, usage=None, status="completed")
+        yield ResponseCompletedEvent(type="response.completed", response=response, sequence_number=0)
 
 
 def openai_agent(name: str, *tools: Any, **more: Any) -> Any:

@@ -12,7 +12,7 @@ if not os.environ.get("NETHICAL_TEST_FRAMEWORKS"):
     pytest.skip("needs the agent frameworks: run `sdk/test frameworks`", allow_module_level=True)
 
 from agents import Runner, RunState, function_tool
-from fake import FakeNode, allows, answers, denies, escalates
+from fake import FakeNode, allows, denies, escalates
 from langchain.agents import create_agent
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.types import Command
@@ -162,15 +162,3 @@ def test_openai_agents_fail_open_except_for_a_resumed_call(shop: Shop, kind: str
     shop.script = [allows]
     asyncio.run(run(saved))
     assert shop.refunds == 2
-
-
-@pytest.mark.parametrize("is_async", [False, True])
-@pytest.mark.parametrize("expected", [["4.1.6"], [None, None]])
-def test_langgraph_names_the_approval_unless_calls_share_it(shop: Shop, is_async: bool, expected: list[Any]) -> None:
-    model = Chat(calls=["refund"] * len(expected))
-    graph = create_agent(model, [shop.refund], middleware=[shop.guard().langchain()], checkpointer=InMemorySaver())
-    graph.invoke({"messages": ["hi"]}, THREAD)
-    shop.answer = answers(verdict="block", allowed=False, reasons=[{"code": "approval-ended", "detail": "ended"}])
-    result = asyncio.run(graph.ainvoke(None, THREAD)) if is_async else graph.invoke(None, THREAD)
-    assert [call.get("approval") for call in shop.tool_calls[len(expected) :]] == expected
-    assert "may already have run" in result["messages"][-1].content

@@ -1,10 +1,10 @@
 /** Logic that the framework adapters share: selecting the session, reporting user messages, and pausing a run. */
 
 import type { Nethical } from "./client.js";
-import { isObject, NeedsApproval, type Decision, type Json } from "./decision.js";
+import { Denied, isObject, NeedsApproval, type Decision, type Json } from "./decision.js";
 import { withDefaults, type Parser } from "./defaults.js";
 import { Misconfigured, NethicalError, Unavailable } from "./errors.js";
-import { plain } from "./request.js";
+import { plain, type Options } from "./request.js";
 import { currentScope, failingClosed, userId, type ActiveScope } from "./scope.js";
 import { member } from "./spend.js";
 import type { Task } from "./task.js";
@@ -42,6 +42,10 @@ export interface ToolCall {
   parse?: Parser | undefined;
   /** If true, the call does not fail open, because it may be waiting for approval. */
   mayBeResumed: boolean;
+  /** The approval for which the call has paused, so that its expiry or a duplicate resume opens no other. */
+  pausedFor?: Pick<Options, "approval" | "sharesApproval"> | undefined;
+  /** Saves the approval for which the call pauses with the run, or `undefined` once it no longer waits. */
+  save?: (approval: string | undefined) => void;
 }
 
 /** Completes the current scope with the framework's conversation id and its name for the acting agent. */
@@ -144,6 +148,7 @@ export class ToolGate {
       throw error;
     });
     if (outcome instanceof NeedsApproval && canPause) {
+      call.save?.(outcome.decision.approval);
       await this.onPause?.(pauseFor(outcome, call.id, currentScope().tools));
       return true;
     }
@@ -158,14 +163,24 @@ export class ToolGate {
     const key = keyOf(call);
     const outcome = decided.get(run)?.get(key);
     decided.get(run)?.delete(key);
-    if (outcome instanceof NethicalError) throw outcome;
-    if (outcome) abandoned.unregister(outcome);
-    return outcome ?? this.#decide(call);
+    try {
+      if (outcome instanceof NethicalError) throw outcome;
+      if (outcome) abandoned.unregister(outcome);
+      const decision = outcome ?? (await this.#decide(call));
+      call.save?.(undefined);
+      return decision;
+    } catch (error) {
+      if (error instanceof Denied) call.save?.(undefined);
+      if (!(error instanceof NeedsApproval && call.pausedFor)) throw error;
+      // The framework cannot pause this call again, but it can pause a repetition.
+      const text = `${error.decision.text} To wait for the approval, repeat exactly this call.`;
+      throw new NeedsApproval({ ...error.decision, text });
+    }
   }
 
-  async #decide({ name, args, parse, mayBeResumed }: ToolCall): Promise<Decision> {
+  async #decide({ name, args, parse, mayBeResumed, pausedFor }: ToolCall): Promise<Decision> {
     const completed = await withDefaults(args as Json, parse);
-    const decision = failingClosed(mayBeResumed, () => this.guard.start(name, completed));
+    const decision = failingClosed(mayBeResumed, () => this.guard.start(name, completed, pausedFor));
     return mayBeResumed ? decision.catch(keepResumable) : decision;
   }
 }

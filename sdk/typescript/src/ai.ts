@@ -1,13 +1,14 @@
 /** Wrappers for the Vercel AI SDK that authorize every tool call and model call before it runs. */
 
 import { afterLast, partsOf, reportUserMessages, ToolGate, type AdapterOptions } from "./adapter.js";
+import { approvalSaver, pausedFor, withMetadata } from "./ai-pauses.js";
 import type { Nethical } from "./client.js";
 import { isObject, type Json } from "./decision.js";
 import { Misconfigured, NethicalError } from "./errors.js";
 import { replaced } from "./request.js";
 import { currentScope, inScope, narrowed, nested, type ActiveScope } from "./scope.js";
 import { member, ModelCall, overridden } from "./spend.js";
-import { parseTask, toolNames, type Task } from "./task.js";
+import { parseTask, toolNames } from "./task.js";
 import type { Usage } from "./usage.js";
 
 /** A tool, as created by the AI SDK's `tool()`. */
@@ -51,19 +52,23 @@ export function governTools<T extends Record<string, AiTool>>(
       const call = { id: options.toolCallId, name, args: input ?? {}, mayBeResumed: isResumed(options) };
       if (call.mayBeResumed) {
         // An error ends the run only here. In `run`, it would become the call's result.
-        await gate.needsApproval(options.messages, call, { canPause: false });
+        const resumed = { ...call, pausedFor: pausedFor(guard, options.messages, call.id) };
+        await gate.needsApproval(options.messages, resumed, { canPause: false });
         // The AI SDK drops a resumed call unless it still needs approval.
         return true;
       }
+      const save = approvalSaver(guard, call.id);
       if (reportPrompts) await reportStep(guard, options.messages, tools);
       const own = tool.needsApproval;
       if (typeof own === "function" ? await own.call(tool, input, options) : own) return true;
-      return gate.needsApproval(options.messages, call);
+      return gate.needsApproval(options.messages, { ...call, save });
     };
 
     const run = async (input: object, options: CallOptions): Promise<unknown> => {
+      const { toolCallId: id, messages } = options;
       const mayBeResumed = isResumed(options);
-      const decision = await gate.start(options.messages, { id: options.toolCallId, name, args: input, mayBeResumed });
+      const paused = mayBeResumed ? pausedFor(guard, messages, id) : undefined;
+      const decision = await gate.start(messages, { id, name, args: input, mayBeResumed, pausedFor: paused });
       const call = { args: decision.args };
       let result: unknown;
       try {
@@ -99,12 +104,6 @@ function scopeOf(options: CallOptions): ActiveScope {
   const calls = parts("tool-call").filter((part) => paused.has(part.toolCallId));
   const saved = calls.map((part) => member(part, "providerOptions", "nethical", "taskTools"));
   return saved.filter(Boolean).map(parseTask).reduce(narrowed, currentScope());
-}
-
-/** Saves the task with a tool call of the model, which is the only part of a paused run that can carry it. */
-function withTask(part: Json, taskTools: Task | undefined): Json {
-  if (!taskTools || part.type !== "tool-call") return part;
-  return { ...part, providerMetadata: { ...(part.providerMetadata as Json), nethical: { taskTools } } };
 }
 
 function messageForModel(error: unknown): string {
@@ -182,11 +181,10 @@ export function governModel<M extends { modelId: string }>(guard: Nethical, mode
       record(call.usage, result);
       call.isFree = isCached(result);
       await call.end();
-      const { tools } = currentScope();
-      return tools ? { ...result, content: (result.content as Json[]).map((part) => withTask(part, tools)) } : result;
+      return { ...result, content: (result.content as Json[]).map((part) => withMetadata(part, currentScope())) };
     },
     async doStream(options: Json) {
-      const { tools } = currentScope();
+      const scope = currentScope();
       const call = await begin(options);
       const result = await call.attempt(() => own.doStream(options));
       call.isFree = isCached(result);
@@ -196,7 +194,7 @@ export function governModel<M extends { modelId: string }>(guard: Nethical, mode
         if (String(part.type).endsWith("-delta")) call.usage.saw({ delta: part.delta });
         if (part.type === "error") hasFailed = true;
         if (part.type === "finish") record(call.usage, part, !hasFailed);
-        copy.enqueue(withTask(part, tools));
+        copy.enqueue(withMetadata(part, scope));
       };
       const stream = result.stream.pipeThrough(new TransformStream({ transform }));
       return { ...result, stream: call.follow(stream) };

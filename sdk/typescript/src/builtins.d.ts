@@ -14,6 +14,7 @@ declare module "node:child_process" {
 
 declare module "node:crypto" {
   export function createHash(algorithm: "sha256"): { update(text: string): { digest(encoding: "hex"): string } };
+  export function createHmac(algorithm: "sha256", key: string): ReturnType<typeof createHash>;
 }
 
 declare module "node:fs" {

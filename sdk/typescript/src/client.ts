@@ -1,5 +1,6 @@
 /** The client, which requests a decision from the cluster before an agent performs an action. */
 
+import { createHmac } from "node:crypto";
 import { Cluster, sleep } from "./cluster.js";
 import { PausedCalls } from "./continuation.js";
 import { checked, Denied, hasReason, isObject, read, repeated, Unreadable } from "./decision.js";
@@ -108,6 +109,11 @@ export class Nethical {
     guardedTools: new GuardedTools(),
     fallback: new FailOpen(),
     pausedCalls: new PausedCalls(),
+    /** Returns an HMAC under the API key, for state that an end user may be able to change. */
+    sign: (text: string): string => {
+      const hmac = createHmac("sha256", this.#settings.key ?? "");
+      return hmac.update(text).digest("hex");
+    },
   };
   readonly #tenant: string | undefined;
   readonly #cluster: Cluster;

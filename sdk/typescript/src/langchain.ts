@@ -6,7 +6,7 @@ import type { Nethical } from "./client.js";
 import { Denied, isObject, NeedsApproval, type Decision, type Json } from "./decision.js";
 import { parserOf, withDefaults } from "./defaults.js";
 import { NethicalError, Unavailable } from "./errors.js";
-import { announced } from "./request.js";
+import { announced, type Options } from "./request.js";
 import { currentScope, failingClosed, inScope, narrowed, nested, type ActiveScope } from "./scope.js";
 import { member, ModelCall, UNNAMED } from "./spend.js";
 import { parseTask, type Task } from "./task.js";
@@ -135,10 +135,10 @@ async function startOrInterrupt(
   requireSession(toolCall.name, "set configurable.thread_id");
   // A call in the first step of a resumed run may be waiting for approval.
   const isResumed = !!configured(runtime, "__pregel_resuming");
-  const approval = expectedApproval(toolCall, pauses);
+  const options = expectedApproval(toolCall, pauses);
   const args = await withDefaults(toolCall.args, parserOf(tool?.schema));
   try {
-    return await failingClosed(isResumed, () => guard.start(toolCall.name, args, { approval }));
+    return await failingClosed(isResumed, () => guard.start(toolCall.name, args, options));
   } catch (error) {
     if (error instanceof Unavailable && isResumed && !currentScope().hasSiblings) keepResumable(error);
     const interrupt = member(runtime, "interrupt");
@@ -176,12 +176,11 @@ async function pausesOf(runtime: unknown): Promise<Json[]> {
   return values.filter((value) => "approval" in value);
 }
 
-/** Returns the approval for which a call paused, so that a duplicate resume does not open another one. */
-function expectedApproval(toolCall: Request["toolCall"], pauses: Json[]): string | undefined {
+/** Names the approval for which a call paused, so that its expiry or a duplicate resume opens no other. */
+function expectedApproval(toolCall: Request["toolCall"], pauses: Json[]): Options {
   const approval = pauses.find(({ callId, tool }) => callId === toolCall.id && tool === toolCall.name)?.approval;
-  // Identical parallel calls share an approval. Those that do not get to use it need a new one.
-  const isShared = pauses.filter((pause) => pause.approval === approval).length > 1;
-  return typeof approval === "string" && !isShared ? approval : undefined;
+  if (typeof approval !== "string") return {};
+  return { approval, sharesApproval: pauses.filter((pause) => pause.approval === approval).length > 1 };
 }
 
 /** See `ActiveScope.hasSiblings`. An agent with `version: "v1"` runs all calls of a message in one task. */

@@ -1,7 +1,7 @@
 /** Guardrails for the OpenAI Agents SDK that authorize every tool call and model call before it runs. */
 
 import { abandoned, afterLast, frameworkScope, frameworkStore, reportUserMessages, ToolGate } from "./adapter.js";
-import type { AdapterOptions } from "./adapter.js";
+import type { AdapterOptions, ToolCall } from "./adapter.js";
 import type { Nethical } from "./client.js";
 import { isObject, type Decision, type Json } from "./decision.js";
 import type { Parser } from "./defaults.js";
@@ -23,6 +23,8 @@ const FAILURE = "An error occurred while running the tool";
  * survives serialization and is visible to tools. The name is not a valid tool name.
  */
 const TASK = "nethical:task";
+/** The entry that stores a `PauseRecord` each time that a call starts or stops waiting for an approval. */
+const PAUSES = "nethical:pauses";
 
 /** The module through which the Agents SDK exposes the parser of a tool, whose schema it keeps private. */
 const INTERNALS = "@openai/agents-core/utils/internal";
@@ -69,6 +71,12 @@ interface RunContext {
   isToolApproved(call: { toolName: string; callId: string }): boolean | undefined;
   toJSON(): { approvals: Record<string, { rejected: string[] } | undefined> };
   _mergeApprovals(approvals: Json): void;
+}
+interface PauseRecord {
+  toolName: string;
+  callId: string;
+  subAgent?: string | undefined;
+  approval?: string | undefined;
 }
 interface Tool {
   name: string;
@@ -179,6 +187,40 @@ function savedTask(context: RunContext | undefined): Task | undefined {
 
 function taskRecords(context: RunContext | undefined): string[] {
   return context?.toJSON().approvals[TASK]?.rejected ?? [];
+}
+
+/** Returns the members of a `ToolCall` that keep its approval in the run's state. */
+function pauseState(context: RunContext, toolName: string, callId: string): Pick<ToolCall, "pausedFor" | "save"> {
+  const call = { toolName, callId, subAgent: currentScope().subAgent };
+  const records = pauseRecords(context);
+  const approval = waitingCalls(records).get(callKey(call))?.approval;
+  const sharesApproval = records.some((record) => record.approval === approval && callKey(record) !== callKey(call));
+  return {
+    pausedFor: approval ? { approval, sharesApproval } : undefined,
+    save: (next) => {
+      if (next !== approval) savePause(context, { ...call, approval: next });
+    },
+  };
+}
+
+function savePause(context: RunContext, record: PauseRecord): void {
+  // Equal records would be merged, so they are numbered.
+  const numbered = JSON.stringify({ ...record, number: pauseRecords(context).length });
+  context._mergeApprovals({ [PAUSES]: { approved: [], rejected: [numbered] } });
+}
+
+function pauseRecords(context: RunContext): PauseRecord[] {
+  return (context.toJSON().approvals[PAUSES]?.rejected ?? []).map((record) => JSON.parse(record) as PauseRecord);
+}
+
+/** Returns the latest record of each call that is waiting, by `callKey`. */
+function waitingCalls(records: PauseRecord[]): Map<string, PauseRecord> {
+  const latest = new Map(records.map((record) => [callKey(record), record]));
+  return new Map([...latest].filter(([, { approval }]) => approval));
+}
+
+function callKey({ subAgent, toolName, callId }: PauseRecord): string {
+  return JSON.stringify([subAgent, toolName, callId]);
 }
 
 /** Returns the application's own guardrails. */
@@ -316,7 +358,9 @@ function pauseOnEscalation(
     // A call that the application has approved cannot pause again, so only the guardrail decides it.
     if (context.isToolApproved({ toolName: tool.name, callId: id })) return false;
     const call = { id, name: tool.name, args, parse, mayBeResumed: !startedHere.has(context) };
-    return inScope(scopeOf(subAgent, context), () => gate.needsApproval(context, call));
+    return inScope(scopeOf(subAgent, context), () =>
+      gate.needsApproval(context, { ...call, ...pauseState(context, tool.name, id) }),
+    );
   };
 }
 
@@ -324,7 +368,8 @@ async function asked(guard: Nethical, gate: ToolGate, { context, toolCall, parse
   return outcome(async () => {
     await leave(guard, toolCall);
     const call = { id: toolCall.callId, name: toolCall.name, args: argumentsOf(toolCall.arguments), parse };
-    const decision = await gate.start(context, { ...call, mayBeResumed: !startedHere.has(context) });
+    const state = { mayBeResumed: !startedHere.has(context), ...pauseState(context, call.name, call.id) };
+    const decision = await gate.start(context, { ...call, ...state });
     running.set(toolCall, decision);
     abandoned.register(context, { guard, decision }, decision);
     if (JSON.stringify(decision.args) === JSON.stringify(decision.request.args)) return undefined;

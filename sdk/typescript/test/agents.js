@@ -1,6 +1,6 @@
 /**
- * The same scripted agent in each framework. Its model calls the tool `refund` once for each user message, with
- * the message as the order, and then answers "done".
+ * The same scripted agent in each framework. Its model calls the tool `refund` for each of the comma-separated
+ * orders in a user message, and then answers "done".
  *
  * `say(messages)` and `resume(how)` start a run, and return a function that reads it to its end. That function
  * returns `{ isPaused, saved, history }`. To resume a run, pass `saved` to a new instance of the agent.
@@ -15,7 +15,7 @@ export const SCHEMA = {
   additionalProperties: false,
 };
 
-const argsFor = ({ content }) => ({ order: content[0].text ?? content });
+const ordersIn = ({ content }) => (content[0].text ?? content).split(",");
 
 export async function langchain(guard, execute, settings = {}) {
   const { isStreamed, saved, signal, version, schema = SCHEMA, ...options } = settings;
@@ -28,7 +28,7 @@ export async function langchain(guard, execute, settings = {}) {
     }
     async _generate(messages) {
       const last = messages.at(-1);
-      const orders = last.type === "human" ? argsFor(last).order.split(",") : [];
+      const orders = last.type === "human" ? ordersIn(last) : [];
       const calls = orders.map((order, index) => ({ name: "refund", args: { order }, id: `c${index + 1}` }));
       return { generations: [{ text: "", message: new AIMessage({ content: "done", tool_calls: calls }) }] };
     }
@@ -70,16 +70,17 @@ export async function openai(guard, execute, settings = {}) {
     arguments: JSON.stringify(args),
   });
   const next = ({ input, handoffs }) => {
-    if (handoffs.length > 0) return call(handoffs[0].toolName, {});
-    if (input.at(-1).name !== "refund") return call("refund", argsFor(input.findLast(({ role }) => role === "user")));
+    if (handoffs.length > 0) return [call(handoffs[0].toolName, {})];
+    const orders = ordersIn(input.findLast(({ role }) => role === "user"));
+    if (input.at(-1).name !== "refund") return orders.map((order) => call("refund", { order }));
     const content = [{ type: "output_text", text: "done" }];
-    return { type: "message", role: "assistant", status: "completed", content };
+    return [{ type: "message", role: "assistant", status: "completed", content }];
   };
   const model = {
-    getResponse: async (request) => ({ usage: new Usage(), output: [next(request)] }),
+    getResponse: async (request) => ({ usage: new Usage(), output: next(request) }),
     async *getStreamedResponse(request) {
       const usage = { inputTokens: 1, outputTokens: 1, totalTokens: 2 };
-      yield { type: "response_done", response: { id: "r", usage, output: [next(request)] } };
+      yield { type: "response_done", response: { id: "r", usage, output: next(request) } };
     },
   };
   const server = {
@@ -112,15 +113,16 @@ export async function ai(guard, execute, { isStreamed, saved, signal, needsAppro
   const { MockLanguageModelV3 } = await import("ai/test");
   const doGenerate = async ({ prompt }) => {
     const last = prompt.at(-1);
-    const call = {
+    const call = (order, index) => ({
       type: "tool-call",
-      toolCallId: `c${prompt.length}`,
+      toolCallId: `c${prompt.length}-${index}`,
       toolName: "refund",
-      input: JSON.stringify(argsFor(last)),
-    };
-    const [part, unified] = last.role === "user" ? [call, "tool-calls"] : [{ type: "text", text: "done" }, "stop"];
+      input: JSON.stringify({ order }),
+    });
+    const [content, unified] =
+      last.role === "user" ? [ordersIn(last).map(call), "tool-calls"] : [[{ type: "text", text: "done" }], "stop"];
     const usage = { inputTokens: { total: 1 }, outputTokens: { total: 1 } };
-    return { content: [part], finishReason: { unified }, usage, warnings: [] };
+    return { content, finishReason: { unified }, usage, warnings: [] };
   };
   const scripted = new MockLanguageModelV3({ doGenerate });
   const model = governModel(guard, wrapLanguageModel({ model: scripted, middleware: simulateStreamingMiddleware() }));
@@ -130,10 +132,12 @@ export async function ai(guard, execute, { isStreamed, saved, signal, needsAppro
     const settings = { model, tools, messages, stopWhen: stepCountIs(3), abortSignal: signal };
     const result = await (isStreamed ? streamText : generateText)(settings);
     return async () => {
-      const request = (await result.content).find(({ type }) => type === "tool-approval-request");
+      const requests = (await result.content).filter(({ type }) => type === "tool-approval-request");
       const history = [...messages, ...(await result.response).messages];
-      const content = [{ type: "tool-approval-response", approvalId: request?.approvalId, approved: true }];
-      return { isPaused: !!request, saved: JSON.stringify([...history, { role: "tool", content }]), history };
+      const response = { type: "tool-approval-response", approved: true };
+      const content = requests.map(({ approvalId }) => ({ ...response, approvalId }));
+      const isPaused = requests.length > 0;
+      return { isPaused, saved: JSON.stringify([...history, { role: "tool", content }]), history };
     };
   };
   return { say, resume: () => say(JSON.parse(saved)) };

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { governAgent } from "../dist/index.js";
 import { ai, langchain, openai } from "./agents.js";
-import { allows, answers, denies, escalates, fakeNode, problem } from "./fake.js";
+import { allows, denies, escalates, fakeNode, problem } from "./fake.js";
 
 const skip = !process.env.NETHICAL_TEST_FRAMEWORKS && "needs the agent frameworks: run `sdk/test frameworks`";
 const said = (content) => [{ role: "user", content }];
@@ -100,7 +100,7 @@ for (const create of [langchain, openai, openaiWithMcp, ai]) {
           const result = await shop.run(() => restarted.resume({ approves }));
           assert.deepEqual(shop.ran, verdict === allows ? ["A-17"] : []);
           const [first] = shop.calls();
-          assert.deepEqual(shop.calls(), [first, create === langchain ? { ...first, approval: "4.1.6" } : first]);
+          assert.deepEqual(shop.calls(), [first, { ...first, approval: "4.1.6" }]);
           if (verdict === denies) assert.match(JSON.stringify(result.history), /no-refunds/);
           const canPauseAgain = create === langchain || (create !== ai && !approves);
           assert.equal(result.isPaused, verdict === escalates && canPauseAgain);
@@ -273,21 +273,6 @@ conversation("langchain: only the new and changed messages of a handoff are repo
   await shop.run(() => agent.say([...said("a"), ...said("b")]));
   assert.deepEqual(shop.requests.find(({ source }) => source === "refund").content, ["changed", "b"]);
 });
-
-for (const [orders, expected] of [
-  ["a", "4.1.6"],
-  ["a,a", undefined],
-]) {
-  conversation(`langchain, orders ${orders}: a resumed call names its approval unless it is shared`, async (shop) => {
-    shop.verdict = escalates;
-    const agent = await langchain(shop.guard, shop.refund, { onPause() {} });
-    await shop.run(() => agent.say(said(orders)));
-    shop.verdict = answers({ verdict: "block", allowed: false, reasons: [{ code: "approval-ended" }] });
-    const { history } = await shop.run(() => agent.resume({}));
-    assert.equal(shop.calls().at(-1).approval, expected);
-    assert.match(history.at(-2).content, /may already have run/);
-  });
-}
 
 conversation("openai: neither an agent nor its tool can be moved to another tenant", async (shop) => {
   const { Agent, tool } = await import("@openai/agents");
