@@ -22,8 +22,9 @@ from .decision import Denied, NeedsApproval
 from .defaults import with_defaults, with_redactions
 from .errors import NethicalError, Unavailable
 from .interface import Client
+from .langgraph_pauses import Pause, consume_resume_value, read_pauses
 from .langgraph_runs import step_of
-from .permit import Permit
+from .permit import REJECTED, Permit, cancel_or_log
 from .providers import is_wrapped, wrap
 from .request import Options, announced
 from .spend import UNNAMED, ModelCall
@@ -77,11 +78,14 @@ class Governed(AgentMiddleware[Any, Any]):
     def wrap_tool_call(self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Any]) -> Any:
         """Authorize one tool call, and run it if it is allowed."""
         saver, checkpoint = _resumed_from(request)
-        pauses = _pauses(saver.get_tuple(checkpoint)) if saver else {}
+        pauses = read_pauses(saver.get_tuple(checkpoint), _config(request)) if saver else {}
+        own, identical = _own_pause(request, pauses)
         with _tool_scope(self.client, request, pauses):
+            if own and own.rejection:
+                return _reject(self.client, request, own, identical)
             try:
                 self._report(_config(request))
-                return self._call_tool(request, handler, _expected_approval(request, pauses))
+                return self._call_tool(request, handler, _expected_approval(own, identical))
             except NethicalError as error:
                 return _error_message(request, error)
 
@@ -90,11 +94,14 @@ class Governed(AgentMiddleware[Any, Any]):
     ) -> Any:
         """Authorize one tool call, and run it if it is allowed."""
         saver, checkpoint = _resumed_from(request)
-        pauses = _pauses(await saver.aget_tuple(checkpoint)) if saver else {}
+        pauses = read_pauses(await saver.aget_tuple(checkpoint), _config(request)) if saver else {}
+        own, identical = _own_pause(request, pauses)
         with _tool_scope(self.client, request, pauses):
+            if own and own.rejection:
+                return await self.client.aio.run(_reject, self.client, request, own, identical)
             try:
                 await self.client.aio.run(self._report, _config(request))
-                return await self._acall_tool(request, handler, _expected_approval(request, pauses))
+                return await self._acall_tool(request, handler, _expected_approval(own, identical))
             except NethicalError as error:
                 return _error_message(request, error)
 
@@ -192,12 +199,12 @@ def _scope(config: Mapping[str, Any]) -> Iterator[None]:
 
 
 @contextmanager
-def _tool_scope(client: Client, request: ToolCallRequest, pauses: Mapping[str, Any]) -> Iterator[None]:
+def _tool_scope(client: Client, request: ToolCallRequest, pauses: Mapping[str, Pause]) -> Iterator[None]:
     config = _config(request)
     run = step_of(config).run
     run.check_session(_thread(config), "a `thread_id`")
     for pause in pauses.values():
-        run.restore_task(pause.get(_TASK))
+        run.restore_task(pause.value.get(_TASK))
     client.guarded_tools.add(tool.name for tool in getattr(request.runtime, "tools", None) or ())
 
     is_alone = step_of(config).has_own_task or _is_only_call(request)
@@ -274,23 +281,27 @@ def _resumed_from(request: ToolCallRequest) -> tuple[Any, RunnableConfig]:
     return task.get(_CHECKPOINTER), {"configurable": {**task, **address}}
 
 
-def _pauses(checkpoint: Any) -> dict[str, Any]:
-    """Return the values of a checkpoint's interrupts for approvals, by the id of their LangGraph task."""
-    return {
-        task: pause.value
-        for task, channel, written in getattr(checkpoint, "pending_writes", None) or ()
-        if channel == "__interrupt__"
-        for pause in (written if isinstance(written, (list, tuple)) else [written])
-        if isinstance(pause.value, dict) and "approval" in pause.value
-    }
+def _own_pause(request: ToolCallRequest, pauses: Mapping[str, Pause]) -> tuple[Pause | None, list[Pause]]:
+    """Return the pause from which a call resumes, and those of the identical calls that share its approval."""
+    own = pauses.get(_config(request).get("configurable", {}).get("__pregel_task_id"))
+    if own is None or own.value.get("tool") != request.tool_call["name"]:
+        return None, []
+    return own, [one for one in pauses.values() if one is not own and one.value["approval"] == own.value["approval"]]
 
 
-def _expected_approval(request: ToolCallRequest, all_pauses: Mapping[str, Any]) -> Options:
+def _expected_approval(own: Pause | None, identical: list[Pause]) -> Options:
     """Name the approval for which the call paused, so that its expiry or a duplicate resume opens no other."""
-    pauses = {task: pause for task, pause in all_pauses.items() if pause.get("tool") == request.tool_call["name"]}
-    approval = pauses.pop(_config(request).get("configurable", {}).get("__pregel_task_id"), {}).get("approval")
-    is_shared = any(pause.get("approval") == approval for pause in pauses.values())
-    return {"approval": approval, "shares_approval": is_shared} if isinstance(approval, str) else {}
+    return {"approval": own.value["approval"], "shares_approval": bool(identical)} if own else {}
+
+
+def _reject(client: Client, request: ToolCallRequest, own: Pause, identical: list[Pause]) -> ToolMessage:
+    """Cancel the request of a rejected call, unless an identical call still waits for it, and tell the model."""
+    consume_resume_value(_config(request))
+    if not any(pause.is_waiting for pause in identical):
+        cancel_or_log(client, own.value["approval"], REJECTED)
+    reason = (own.rejection or {}).get("message")
+    text = f"Denied: {REJECTED}, so it did not run." + (f" Reason: {reason}" if reason else "")
+    return _error_message(request, NethicalError(text))
 
 
 def _model_call(client: Client, request: ModelRequest[Any]) -> ModelCall:

@@ -74,7 +74,9 @@ def _run(inputs: Any) -> Run:
     try:
         messages = convert_to_messages(given if isinstance(given, list) else [given])
     except (ValueError, TypeError, KeyError, NotImplementedError):
-        return Run(has_history=True)  # The graph is resuming, or has another kind of input.
+        run = Run(has_history=True)  # The graph is resuming, or has another kind of input.
+        run.is_resumed_without_value = inputs is None
+        return run
 
     # LangChain marks the human messages that it generates, such as summaries, with `lc_source`.
     roles = [one.additional_kwargs.get("lc_source") or one.type for one in messages]

@@ -27,7 +27,7 @@ from agents import (
 from agents._tool_identity import get_function_tool_lookup_key_for_tool
 from agents.agent_tool_state import peek_agent_tool_run_result
 from agents.run import AgentRunner
-from agents.run_internal import run_loop, tool_execution
+from agents.run_internal import run_loop, tool_execution, turn_resolution
 from agents.tool import get_function_tool_origin
 
 from . import scope, task
@@ -35,7 +35,7 @@ from .decision import NeedsApproval
 from .defaults import with_defaults
 from .errors import Misconfigured, NethicalError, Unavailable
 from .interface import Client
-from .permit import Permit
+from .permit import REJECTED, Permit, cancel_or_log
 from .request import Options, plain
 from .run import Run
 from .spend import UNNAMED, ModelCall
@@ -68,6 +68,9 @@ _Executor: Any = tool_execution._FunctionToolBatchExecutor
 _check_own_approval = _Executor._maybe_execute_tool_approval
 #: This step is wrapped because `as_tool` hides the error of a resumed sub-agent, and no guardrail runs after it.
 _execute_own_tool = _Executor._execute_single_tool_body
+#: This step is wrapped because no guardrail or hook runs for a call that the application has rejected.
+_resolution: Any = turn_resolution
+_select_own_calls = _resolution._select_function_tool_runs_for_resume
 
 
 def govern(client: Client, agent: Any, observe: bool, ungoverned: frozenset[str]) -> None:
@@ -85,6 +88,7 @@ def govern(client: Client, agent: Any, observe: bool, ungoverned: frozenset[str]
     run_loop.get_model = _model
     _Executor._maybe_execute_tool_approval = _check_approval
     _Executor._execute_single_tool_body = _execute_tool
+    _resolution._select_function_tool_runs_for_resume = _select_calls
     AgentRunner.run = _run  # type: ignore[method-assign]
     AgentRunner.run_streamed = _run_streamed  # type: ignore[method-assign]
 
@@ -278,6 +282,24 @@ async def _check_approval(executor: Any, **step: Any) -> Any:
         saved = ToolGuardrailFunctionOutput.allow({_SESSION: current.session, _TASK: current.tools, _PAUSE: pause})
         executor.tool_input_guardrail_results.append(ToolInputGuardrailResult(guardrail, saved))
     return result
+
+
+async def _select_calls(calls: Any, *, record_rejection: Any, **step: Any) -> Any:
+    """Select the calls that a resumed run continues, and cancel the approval requests of the rejected ones."""
+    paused, rejected = _paused.get({}), {}
+
+    async def record(call_id: str, *details: Any) -> None:
+        await record_rejection(call_id, *details)
+        if options := paused.pop(call_id, None):
+            rejected[options["approval"]] = step["approval_items_by_call_id"][call_id].agent.input_guardrails
+
+    selected = await _select_own_calls(calls, record_rejection=record, **step)
+    waiting = {options["approval"] for options in paused.values()}
+    for approval, marked in rejected.items():
+        client = _active_run().client_or(marked.client) if isinstance(marked, _Marked) else _active_run().client
+        if client and approval not in waiting:
+            await client.aio.run(cancel_or_log, client, approval, REJECTED)
+    return selected
 
 
 async def _execute_tool(executor: Any, **step: Any) -> Any:

@@ -15,6 +15,8 @@ from .request import Options, reserve
 from .scope import changed
 
 _LOG = logging.getLogger("nethical")
+#: The reason with which adapters cancel the approval request of a rejected call.
+REJECTED = "the application rejected the call"
 
 
 class Permit:

@@ -25,6 +25,8 @@ class Run:
         self.tools = scope.current().tools
         #: True if the run continues an earlier one, whose taint a new session would lose.
         self.has_history = has_history
+        #: True if LangGraph continues the run with the input `None`.
+        self.is_resumed_without_value = False
         self._id = uuid.uuid4()
         self._lock = threading.Lock()
         #: The number of prompts that have been reported, by agent and session.

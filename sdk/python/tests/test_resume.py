@@ -14,12 +14,15 @@ if not os.environ.get("NETHICAL_TEST_FRAMEWORKS"):
 from agents import Runner, RunState, function_tool
 from fake import ApprovalNode
 from langchain.agents import create_agent
+from langchain.agents.middleware import HumanInTheLoopMiddleware
 from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.types import Command
 from scripted import Chat, openai_agent
 
 from nethical.openai_agents import pending_approvals
 
 THREAD = {"configurable": {"thread_id": "chat-1"}}
+REJECTION = {"type": "reject", "message": "the customer keeps the order"}
 
 
 class Conversation:
@@ -45,18 +48,23 @@ class Conversation:
         self.resume()
         assert self.approvals == ["4.1.0"] * calls
 
-    def resume(self) -> None:
+    def resume(self, rejected: int = 0) -> None:
+        """Resume the run, and reject that many of its paused calls."""
         guard = self.node.guard()
         with guard.scope(session="chat-1", facts={"owner": self.owner}):
-            self.run(guard)
+            self.run(guard, rejected)
 
-    def run(self, guard: Any) -> None:
+    def run(self, guard: Any, rejected: int) -> None:
         raise NotImplementedError
 
 
 class LangGraph(Conversation):
-    def run(self, guard: Any) -> None:
+    def run(self, guard: Any, rejected: int) -> None:
         given: Any = None if self.saved else {"messages": ["hi"]}
+        if rejected and self.calls == 1:
+            given = Command(resume={"decisions": [REJECTION]})
+        elif rejected:
+            given = Command(resume={pause.id: REJECTION for pause in self.pauses[:rejected]})
         self.saved = self.saved or InMemorySaver()
         tools, calls = [self.refund], ["refund"] * self.calls
         if self.kind == "sub-agent":
@@ -76,16 +84,18 @@ class LangGraph(Conversation):
 
 
 class OpenAi(Conversation):
-    def run(self, guard: Any) -> None:
-        asyncio.run(self.arun(guard))
+    def run(self, guard: Any, rejected: int) -> None:
+        asyncio.run(self.arun(guard, rejected))
 
-    async def arun(self, guard: Any) -> None:
+    async def arun(self, guard: Any, rejected: int) -> None:
         agent = openai_agent("clerk", function_tool(self.refund))
         agent.model.repetitions = self.calls
         if self.kind == "sub-agent":
             agent = openai_agent("chief", agent.as_tool("ask", "Ask."))
         guard.openai(agent)
         given: Any = await RunState.from_string(agent, self.saved) if self.saved else "hi"
+        for index in range(rejected):
+            given.reject(given.get_interruptions()[index], rejection_message=REJECTION["message"])
 
         if self.kind == "streamed":
             result: Any = Runner.run_streamed(agent, given)
@@ -144,3 +154,51 @@ def test_a_changed_call_pauses_for_a_new_request(node: ApprovalNode, chat: Conve
         chat.resume()
         assert chat.refunds == refunds and len(chat.approvals) == calls - refunds
     assert node.states == ["cancelled"] + ["used"] * calls
+
+
+@pytest.mark.parametrize("calls", [1, 2])
+@pytest.mark.parametrize("state", ["pending", "approved"])
+def test_a_rejection_cancels_the_request(node: ApprovalNode, chat: Conversation, calls: int, state: str) -> None:
+    chat.start(calls)
+    chat.resume()
+    node.states[0] = state
+    chat.resume(rejected=calls)
+    assert (node.states, chat.approvals, chat.refunds) == (["cancelled"], [], 0)
+    assert chat.output.count(REJECTION["message"]) == calls
+
+
+def test_a_shared_request_is_cancelled_with_its_last_call(node: ApprovalNode, chat: Conversation) -> None:
+    chat.start(2)
+    chat.resume(rejected=1)
+    assert (node.states, chat.approvals) == (["pending"], ["4.1.0"])
+    chat.resume(rejected=1)
+    assert (node.states, chat.approvals) == (["cancelled"], [])
+
+
+def test_a_rejection_stands_if_cancelling_fails(node: ApprovalNode, chat: Conversation, caplog: Any) -> None:
+    chat.start()
+    node.states[0], node.can_cancel = "approved", False
+    chat.resume(rejected=1)
+    assert chat.refunds == 0 and "failed to cancel approval 4.1.0" in caplog.text
+
+
+def test_langgraph_ignores_the_rejection_of_an_earlier_interrupt(node: ApprovalNode) -> None:
+    chat, governed = Conversation(node, "sub-agent"), node.guard().langchain()
+
+    def look() -> str:
+        """Look up the order."""
+        return "found"
+
+    review = HumanInTheLoopMiddleware({"look": True})
+    clerk = create_agent(Chat(calls=["look", "refund"]), [look, chat.refund], middleware=[review, governed])
+
+    def ask() -> str:
+        """Ask the clerk."""
+        return clerk.invoke({"messages": ["go"]})["messages"][-1].content
+
+    graph = create_agent(Chat(calls=["ask"]), [ask], middleware=[governed], checkpointer=InMemorySaver())
+    graph.invoke({"messages": ["hi"]}, THREAD)
+    graph.invoke(Command(resume={"decisions": [REJECTION]}), THREAD)
+    node.states[0] = "approved"
+    graph.invoke(None, THREAD)
+    assert (node.states, chat.refunds) == (["used"], 1)

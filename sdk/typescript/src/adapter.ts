@@ -25,6 +25,9 @@ export interface Pause {
   reason: string;
 }
 
+/** The reason with which adapters cancel the approval request of a rejected call. */
+export const REJECTED = "the application rejected the call";
+
 export interface AdapterOptions {
   /** Whether tool results are inspected. Defaults to true. */
   observe?: boolean;

@@ -5,8 +5,8 @@
  * call is decided, and `governTools` adds the approval to it afterwards.
  */
 
-import { partsOf, type ToolCall } from "./adapter.js";
-import type { Nethical } from "./client.js";
+import { partsOf, REJECTED, type ToolCall } from "./adapter.js";
+import { cancelOrLog, type Nethical } from "./client.js";
 import type { Json } from "./decision.js";
 import { currentScope, userId, type ActiveScope } from "./scope.js";
 import { member } from "./spend.js";
@@ -42,6 +42,28 @@ export function pausedFor(guard: Nethical, messages: Json[], callId: string): To
   const approval = approvals.get(callId);
   if (!approval) return undefined;
   return { approval, sharesApproval: [...approvals.values()].filter((other) => other === approval).length > 1 };
+}
+
+/**
+ * Cancels the approval requests of the calls that a resumed run has rejected, unless an identical call was resumed.
+ *
+ * The AI SDK calls no function of a rejected tool, so the rejection is first visible in the model's prompt.
+ */
+export async function cancelRejected(guard: Nethical, prompt: Json[]): Promise<void> {
+  const results = partsOf(prompt.at(-1)?.content, "tool-result");
+  const rejected = results.filter((part) => member(part, "output", "type") === "execution-denied");
+  if (rejected.length === 0) return;
+
+  const approvals = savedApprovals(guard, prompt);
+  const kept = results.filter((part) => !rejected.includes(part)).map((part) => approvals.get(part.toolCallId));
+  for (const approval of new Set(rejected.map((part) => approvals.get(part.toolCallId)))) {
+    if (approval === undefined) {
+      const remedy = "if it was paused by Nethical, pass the id from `onPause` to guard.cancelApproval";
+      console.warn(`nethical: the messages have no approval request to cancel for a rejected call: ${remedy}`);
+    } else if (!kept.includes(approval)) {
+      await cancelOrLog(guard, approval, REJECTED);
+    }
+  }
 }
 
 /** Returns the approvals in the messages, by call id. */

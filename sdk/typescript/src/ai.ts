@@ -1,7 +1,7 @@
 /** Wrappers for the Vercel AI SDK that authorize every tool call and model call before it runs. */
 
 import { afterLast, partsOf, reportUserMessages, ToolGate, type AdapterOptions } from "./adapter.js";
-import { approvalSaver, pausedFor, withMetadata } from "./ai-pauses.js";
+import { approvalSaver, cancelRejected, pausedFor, withMetadata } from "./ai-pauses.js";
 import type { Nethical } from "./client.js";
 import { isObject, type Json } from "./decision.js";
 import { Misconfigured, NethicalError } from "./errors.js";
@@ -155,7 +155,8 @@ export function governModel<M extends { modelId: string }>(guard: Nethical, mode
   guard.name();
   if (!isObject(model)) throw new Misconfigured(`expected a model object, not a name: use gateway("${String(model)}")`);
   const own = model as unknown as AiModel;
-  const begin = ({ prompt, tools, responseFormat, maxOutputTokens, providerOptions, abortSignal }: Json) => {
+  const begin = async ({ prompt, tools, responseFormat, maxOutputTokens, providerOptions, abortSignal }: Json) => {
+    if (Array.isArray(prompt)) await cancelRejected(guard, prompt);
     const stored = ["previousResponseId", "conversation"].map((name) => member(providerOptions, "openai", name));
     // The Anthropic provider adds the thinking budget to the output token limit.
     const thinking = Number(member(providerOptions, "anthropic", "thinking", "budgetTokens") ?? 0);

@@ -1,11 +1,12 @@
 /** Middleware for LangChain 1 that authorizes every tool call and model call before it runs. */
 
 import { afterLast, frameworkScope, frameworkStore, pauseFor, reportUserMessages, requireSession } from "./adapter.js";
-import { keepResumable, type AdapterOptions } from "./adapter.js";
-import type { Nethical } from "./client.js";
+import { keepResumable, REJECTED, type AdapterOptions } from "./adapter.js";
+import { cancelOrLog, type Nethical } from "./client.js";
 import { Denied, isObject, NeedsApproval, type Decision, type Json } from "./decision.js";
 import { parserOf, withDefaults } from "./defaults.js";
 import { NethicalError, Unavailable } from "./errors.js";
+import { configured, pausesOf, type SavedPause } from "./langgraph-pauses.js";
 import { announced, type Options } from "./request.js";
 import { currentScope, failingClosed, inScope, narrowed, nested, type ActiveScope } from "./scope.js";
 import { member, ModelCall, UNNAMED } from "./spend.js";
@@ -61,7 +62,7 @@ export function langchainMiddleware<M>(
   { observe = true, reportPrompts = observe, onPause }: AdapterOptions = {},
 ) {
   guard.name();
-  const callTool = async (request: Request, pauses: Json[], handler: (request: Request) => unknown) => {
+  const callTool = async (request: Request, pauses: SavedPause[], handler: (request: Request) => unknown) => {
     const call = request.toolCall;
     try {
       const decision = await startOrInterrupt(guard, request, pauses, onPause);
@@ -129,13 +130,13 @@ export function langchainMiddleware<M>(
 async function startOrInterrupt(
   guard: Nethical,
   { toolCall, tool, runtime }: Request,
-  pauses: Json[],
+  pauses: SavedPause[],
   onPause: AdapterOptions["onPause"],
 ): Promise<Decision> {
   requireSession(toolCall.name, "set configurable.thread_id");
   // A call in the first step of a resumed run may be waiting for approval.
   const isResumed = !!configured(runtime, "__pregel_resuming");
-  const options = expectedApproval(toolCall, pauses);
+  const options = await resumeOptions(guard, toolCall, pauses);
   const args = await withDefaults(toolCall.args, parserOf(tool?.schema));
   try {
     return await failingClosed(isResumed, () => guard.start(toolCall.name, args, options));
@@ -156,31 +157,23 @@ async function startOrInterrupt(
   }
 }
 
-interface Checkpointer {
-  getTuple(config: Json): Promise<{ pendingWrites?: [task: string, channel: string, value: unknown][] } | undefined>;
-}
+/**
+ * Names the approval for which a call paused, so that its expiry or a duplicate resume opens no other.
+ *
+ * If the application has rejected the call, cancels its request unless an identical call waits for it, and throws.
+ */
+async function resumeOptions(guard: Nethical, call: Request["toolCall"], pauses: SavedPause[]): Promise<Options> {
+  const own = pauses.find(({ value }) => value.callId === call.id && value.tool === call.name);
+  if (!own) return {};
+  const approval = String(own.value.approval);
+  const identical = pauses.filter((pause) => pause !== own && pause.value.approval === approval);
+  if (!own.rejection) return { approval, sharesApproval: identical.length > 0 };
 
-/** Returns the values of the interrupts for approvals from which the current step resumes. */
-async function pausesOf(runtime: unknown): Promise<Json[]> {
-  if (!configured(runtime, "__pregel_resuming")) return [];
-  const namespace = String(configured(runtime, "checkpoint_ns")).split("|").slice(0, -1).join("|");
-  const configurable = {
-    thread_id: configured(runtime, "thread_id"),
-    checkpoint_ns: namespace,
-    checkpoint_id: member(configured(runtime, "checkpoint_map"), namespace),
-  };
-  const checkpointer = configured(runtime, "__pregel_checkpointer") as Checkpointer | undefined;
-  const writes = (await checkpointer?.getTuple({ configurable }))?.pendingWrites ?? [];
-  const interrupts = writes.flatMap(([, channel, value]) => (channel === "__interrupt__" ? value : []));
-  const values = interrupts.map((one) => member(one, "value")).filter(isObject);
-  return values.filter((value) => "approval" in value);
-}
-
-/** Names the approval for which a call paused, so that its expiry or a duplicate resume opens no other. */
-function expectedApproval(toolCall: Request["toolCall"], pauses: Json[]): Options {
-  const approval = pauses.find(({ callId, tool }) => callId === toolCall.id && tool === toolCall.name)?.approval;
-  if (typeof approval !== "string") return {};
-  return { approval, sharesApproval: pauses.filter((pause) => pause.approval === approval).length > 1 };
+  if (identical.every(({ rejection, isFinished }) => rejection || isFinished)) {
+    await cancelOrLog(guard, approval, REJECTED);
+  }
+  const reason = own.rejection.message ? ` Reason: ${String(own.rejection.message)}` : "";
+  throw new NethicalError(`Denied: ${REJECTED}, so it did not run.${reason}`);
 }
 
 /** See `ActiveScope.hasSiblings`. An agent with `version: "v1"` runs all calls of a message in one task. */
@@ -276,10 +269,10 @@ function scopeOf(runtime: unknown): ActiveScope {
 const restoredTasks = new WeakMap<object, Map<unknown, Task | undefined>>();
 
 /** Returns the scope of a tool call. The task of a pause applies to the rest of the resumed run. */
-function toolScope(request: Request, pauses: Json[]): ActiveScope {
+function toolScope(request: Request, pauses: SavedPause[]): ActiveScope {
   const { runtime } = request;
   const given = scopeOf(runtime);
-  const saved = pauses.flatMap(({ taskTools }) => (taskTools ? [parseTask(taskTools)] : []));
+  const saved = pauses.flatMap(({ value: { taskTools } }) => (taskTools ? [parseTask(taskTools)] : []));
   const scope = saved.reduce(narrowed, given);
   if (JSON.stringify(scope.tools) !== JSON.stringify(given.tools)) {
     const run = runOf();
@@ -302,10 +295,6 @@ function runningConfig(): unknown {
 
 function isSubgraph(runtime: unknown): boolean {
   return String(configured(runtime, "checkpoint_ns")).includes("|");
-}
-
-function configured(runtime: unknown, key: string): unknown {
-  return member(runtime, "configurable", key) ?? member(runtime, "config", "configurable", key);
 }
 
 /** Returns the content that the model will read from a tool result, which is a message or a command with messages. */

@@ -1,8 +1,8 @@
 /** Guardrails for the OpenAI Agents SDK that authorize every tool call and model call before it runs. */
 
 import { abandoned, afterLast, frameworkScope, frameworkStore, reportUserMessages, ToolGate } from "./adapter.js";
-import type { AdapterOptions, ToolCall } from "./adapter.js";
-import type { Nethical } from "./client.js";
+import { REJECTED, type AdapterOptions, type ToolCall } from "./adapter.js";
+import { cancelOrLog, type Nethical } from "./client.js";
 import { isObject, type Decision, type Json } from "./decision.js";
 import type { Parser } from "./defaults.js";
 import { Misconfigured, NethicalError } from "./errors.js";
@@ -83,6 +83,7 @@ interface Tool {
   parameters?: unknown;
   invoke(context: RunContext, input: string, details?: { toolCall?: object }): Promise<unknown>;
   needsApproval(context: RunContext, args: object, callId: string): Promise<boolean>;
+  isEnabled(context: RunContext, agent: unknown): Promise<boolean>;
   inputGuardrails?: Guardrail[];
   outputGuardrails?: Guardrail[];
 }
@@ -95,7 +96,8 @@ interface Agent {
   model: unknown;
   inputGuardrails: AgentGuardrail[];
   outputGuardrails: AgentGuardrail[];
-  getMcpTools(...args: never[]): Promise<unknown[]>;
+  getMcpTools(context: never, ...rest: never[]): Promise<unknown[]>;
+  on(event: "agent_end", listener: (context: never) => void): unknown;
   // eslint-disable-next-line @typescript-eslint/no-explicit-any
   tools: any[];
   // eslint-disable-next-line @typescript-eslint/no-explicit-any
@@ -133,6 +135,8 @@ export function governAgent<A extends Agent>(
 
   const waiting: Agent[] = [agent];
   for (const one of waiting) {
+    // A rejection can end the run without another turn.
+    if (!clients.has(one)) one.on("agent_end", (context) => void cancelRejected(clients.get(one) ?? guard, context));
     for (const part of [one, ...one.mcpServers]) assignTenant(part, guard);
     if (isObject(one.model)) one.model = governed(guard, one.model, { subAgent: one.name });
     else if (!areNamesHandled) warnOfName(one);
@@ -201,6 +205,26 @@ function pauseState(context: RunContext, toolName: string, callId: string): Pick
       if (next !== approval) savePause(context, { ...call, approval: next });
     },
   };
+}
+
+/**
+ * Cancels the approval requests of rejected calls, unless identical calls still wait for them.
+ *
+ * No hook runs for a rejected call, so this runs when the next turn lists its tools, and before another call pauses.
+ */
+async function cancelRejected(guard: Nethical, context: RunContext): Promise<void> {
+  const [rejected, waiting] = [new Set<string>(), new Set<string>()];
+  for (const { approval = "", ...call } of waitingCalls(pauseRecords(context)).values()) {
+    if (context.isToolApproved(call) === false) {
+      rejected.add(approval);
+      savePause(context, call);
+    } else {
+      waiting.add(approval);
+    }
+  }
+  for (const approval of rejected) {
+    if (!waiting.has(approval)) await cancelOrLog(guard, approval, REJECTED);
+  }
 }
 
 function savePause(context: RunContext, record: PauseRecord): void {
@@ -291,7 +315,12 @@ function governTool(given: Tool, agent: string, hooks: ToolHooks): Tool {
   // The guardrail must name the same agent as `needsApproval`, or a resumed call would not match its approval.
   const run = (call: Call) => hooks.before.run({ ...call, parse, agent: { name: owner } });
   addGuardrails(tool, { ...hooks, before: { ...hooks.before, run } });
-  tool.needsApproval = pauseOnEscalation(original, owner, hooks.gate, parse);
+  tool.needsApproval = pauseOnEscalation(original, owner, hooks, parse);
+  // Unlike `getMcpTools`, this also covers clones of the agent.
+  tool.isEnabled = async (context, acting) => {
+    await cancelRejected(hooks.guard, context);
+    return original.isEnabled(context, acting);
+  };
   tool.invoke = (context, input, details) => {
     const invoke = () => original.invoke(context, decidedInput(details?.toolCall, input), details);
     return inScope(scopeOf(owner, context), () => nested(invoke));
@@ -330,13 +359,14 @@ function governMcpTools(agent: Agent, hooks: ToolHooks): void {
     server.toolInputGuardrails = [hooks.before, ...others(server.toolInputGuardrails)];
     server.toolOutputGuardrails = [hooks.after, ...others(server.toolOutputGuardrails)];
   }
-  agent.getMcpTools = async (...args) => {
+  agent.getMcpTools = async (context, ...rest) => {
+    await cancelRejected(hooks.guard, context);
     // The Agents SDK creates these tools anew for each turn.
-    const tools: Tool[] = await Object.getPrototypeOf(agent).getMcpTools.apply(agent, args);
+    const tools: Tool[] = await Object.getPrototypeOf(agent).getMcpTools.call(agent, context, ...rest);
     for (const tool of tools) {
       hooks.guard.shared.guardedTools.add(tool.name);
       addGuardrails(tool, hooks);
-      tool.needsApproval = pauseOnEscalation({ ...tool }, agent.name, hooks.gate);
+      tool.needsApproval = pauseOnEscalation({ ...tool }, agent.name, hooks);
     }
     return tools;
   };
@@ -350,10 +380,11 @@ function addGuardrails(tool: Tool, { before, after }: ToolHooks): void {
 function pauseOnEscalation(
   tool: Tool,
   subAgent: string | undefined,
-  gate: ToolGate,
+  { guard, gate }: ToolHooks,
   parse?: Parser,
 ): Tool["needsApproval"] {
   return async (context, args, id) => {
+    await cancelRejected(guard, context);
     if (await tool.needsApproval(context, args, id)) return true;
     // A call that the application has approved cannot pause again, so only the guardrail decides it.
     if (context.isToolApproved({ toolName: tool.name, callId: id })) return false;

@@ -4,6 +4,7 @@
  *
  * `say(messages)` and `resume(how)` start a run, and return a function that reads it to its end. That function
  * returns `{ isPaused, saved, history }`. To resume a run, pass `saved` to a new instance of the agent.
+ * `how.rejects` is the number of paused calls to reject.
  */
 
 import { governAgent, governModel, governTools, langchainMiddleware } from "../dist/index.js";
@@ -14,6 +15,8 @@ export const SCHEMA = {
   required: ["order"],
   additionalProperties: false,
 };
+
+export const REJECTION = { type: "reject", message: "the customer keeps the order" };
 
 const ordersIn = ({ content }) => (content[0].text ?? content).split(",");
 
@@ -49,14 +52,21 @@ export async function langchain(guard, execute, settings = {}) {
       : [await agent.invoke(input, config)];
     return async () => {
       const state = {};
-      for await (const values of states) Object.assign(state, values);
-      return { isPaused: !!state.__interrupt__?.[0].value.approval, saved: { checkpointer }, history: state.messages };
+      const pauses = [];
+      for await (const values of states) {
+        Object.assign(state, values);
+        pauses.push(...(values.__interrupt__ ?? []));
+      }
+      return { isPaused: !!pauses[0]?.value.approval, saved: { checkpointer, pauses }, history: state.messages };
     };
   };
-  return {
-    say: (messages) => start({ messages }),
-    resume: ({ approves }) => start(approves ? new Command({ resume: true }) : null),
+  const resume = ({ approves, rejects }) => {
+    if (!rejects) return start(approves ? new Command({ resume: true }) : null);
+    if (rejects === saved.pauses.length) return start(new Command({ resume: { decisions: [REJECTION] } }));
+    const answers = saved.pauses.slice(0, rejects).map(({ id }) => [id, REJECTION]);
+    return start(new Command({ resume: Object.fromEntries(answers) }));
   };
+  return { say: (messages) => start({ messages }), resume };
 }
 
 export async function openai(guard, execute, settings = {}) {
@@ -99,9 +109,10 @@ export async function openai(guard, execute, settings = {}) {
       return { isPaused: result.interruptions.length > 0, saved: result.state.toString(), history: result.history };
     };
   };
-  const resume = async ({ approves }) => {
+  const resume = async ({ approves, rejects = 0 }) => {
     const state = await RunState.fromString(governAgent(guard, agent, options), saved);
     if (approves) state.approve(state.getInterruptions()[0]);
+    for (const item of state.getInterruptions().slice(0, rejects)) state.reject(item, { message: REJECTION.message });
     return start(state);
   };
   return { agent, say: start, resume };
@@ -140,5 +151,12 @@ export async function ai(guard, execute, { isStreamed, saved, signal, needsAppro
       return { isPaused, saved: JSON.stringify([...history, { role: "tool", content }]), history };
     };
   };
-  return { say, resume: () => say(JSON.parse(saved)) };
+  const resume = ({ rejects = 0 } = {}) => {
+    const messages = JSON.parse(saved);
+    for (const response of messages.at(-1).content.slice(0, rejects)) {
+      Object.assign(response, { approved: false, reason: REJECTION.message });
+    }
+    return say(messages);
+  };
+  return { say, resume };
 }

@@ -2,7 +2,8 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { ai, langchain, openai } from "./agents.js";
+import { setTimeout as sleep } from "node:timers/promises";
+import { ai, langchain, openai, REJECTION } from "./agents.js";
 import { approvalNode } from "./fake.js";
 
 const skip = !process.env.NETHICAL_TEST_FRAMEWORKS && "needs the agent frameworks: run `sdk/test frameworks`";
@@ -61,6 +62,34 @@ for (const create of [langchain, openai, openaiWithMcp, ai]) {
       assert.deepEqual([chat.states, chat.refunds], [["used", "pending"], 1]);
     });
 
+    for (const calls of [1, 2]) {
+      for (const state of ["pending", "approved"]) {
+        paused(`a rejection cancels a request that is ${state}`, calls, async (chat) => {
+          chat.states[0] = state;
+          await chat.resume({ rejects: calls });
+          assert.deepEqual([chat.states, chat.approvals, chat.refunds], [["cancelled"], [], 0]);
+          assert.ok(chat.output.includes(REJECTION.message));
+        });
+      }
+    }
+
+    paused("a shared request is cancelled with its last call", 2, async (chat) => {
+      await chat.resume({ rejects: 1 });
+      assert.deepEqual(chat.states, ["pending"]);
+      if (create === ai) return;
+      await chat.resume({ rejects: 1 });
+      assert.deepEqual(chat.states, ["cancelled"]);
+    });
+
+    paused("a rejection stands if cancelling fails", 1, async (chat, t) => {
+      const log = t.mock.method(console, "error", () => {});
+      chat.states[0] = "approved";
+      chat.node.canCancel = false;
+      await chat.resume({ rejects: 1 });
+      assert.deepEqual([chat.refunds, log.mock.callCount()], [0, 1]);
+      assert.match(log.mock.calls[0].arguments[0], /failed to cancel approval 4\.1\.0/);
+    });
+
     for (const calls of [1, 3]) {
       paused("a changed call waits for a new request", calls, async (chat) => {
         chat.states[0] = "approved";
@@ -81,9 +110,46 @@ for (const create of [langchain, openai, openaiWithMcp, ai]) {
   }
 }
 
-test("ai: another user's history cannot name a request", { skip }, async (t) => {
-  const chat = await pausedChat(t, ai, false, 1);
-  Object.assign(chat, { user: "eve", owner: "eve" });
-  await chat.resume();
-  assert.deepEqual(chat.states, ["pending", "pending"]);
+test("ai: another user's history cannot cancel a request", { skip }, async (t) => {
+  const log = t.mock.method(console, "warn", () => {});
+  for (const rejects of [0, 1]) {
+    const chat = await pausedChat(t, ai, false, 1);
+    Object.assign(chat, { user: "eve", owner: "eve" });
+    await chat.resume({ rejects });
+    assert.deepEqual([chat.states[0], log.mock.callCount()], ["pending", rejects]);
+  }
+});
+
+test("openai: a rejection that ends the run cancels its request", { skip }, async (t) => {
+  const create = async (...args) => {
+    const created = await openai(...args);
+    created.agent.handoffs[0].toolUseBehavior = () => ({ isFinalOutput: true, finalOutput: "done" });
+    return created;
+  };
+  const chat = await pausedChat(t, create, false, 1);
+  await chat.resume({ rejects: 1 });
+  for (let tries = 0; tries < 500 && chat.states[0] === "pending"; tries++) await sleep(10);
+  assert.deepEqual(chat.states, ["cancelled"]);
+});
+
+test("langchain: a resume by id ignores the rejection of an earlier interrupt", { skip }, async (t) => {
+  const { Command, interrupt, MemorySaver, MessagesAnnotation, START, StateGraph } =
+    await import("@langchain/langgraph");
+  const node = await approvalNode(t);
+  const agent = await langchain(node.guard(), () => "refunded");
+  const delegate = async () => {
+    interrupt("Offer a voucher?");
+    await agent.say([{ role: "user", content: "A-17" }]);
+    return {};
+  };
+  const graph = new StateGraph(MessagesAnnotation)
+    .addNode("delegate", delegate)
+    .addEdge(START, "delegate")
+    .compile({ checkpointer: new MemorySaver() });
+  const config = { configurable: { thread_id: "thread" } };
+  await graph.invoke({ messages: [] }, config);
+  const { __interrupt__: pauses } = await graph.invoke(new Command({ resume: REJECTION }), config);
+  node.states[0] = "approved";
+  await graph.invoke(new Command({ resume: { [pauses[0].id]: true } }), config);
+  assert.deepEqual(node.states, ["used"]);
 });
