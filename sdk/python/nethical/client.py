@@ -110,7 +110,8 @@ class Nethical:
     @contextmanager
     def scope(
         self, *, user: User | EllipsisType = ..., session: str | None = None, facts: Facts | None = None,
-        tools: Iterable[object] | EllipsisType = ..., delegated: bool = False, fail_closed: bool = False,
+        identifying_facts: Iterable[str] | None = None, tools: Iterable[object] | EllipsisType = ...,
+        delegated: bool = False, fail_closed: bool = False,
     ) -> Iterator[None]:  # fmt: skip
         """Describe the request that a `with` block serves, for all clients, decorators and adapters.
 
@@ -118,6 +119,8 @@ class Nethical:
         - `session`: the conversation's id. It must be unique among all users of the agent.
         - `facts`: a mapping, or a sync or async function `(tool, args)` that returns one for each tool call.
           Rules read it as `context.facts`.
+        - `identifying_facts`: the names of the facts that identify a call. The others may change after an approval,
+          unless an escalating rule reads them. A nested scope with its own `facts` does not inherit the names.
         - `tools`: the tools that the task may use for changes, as functions, a framework's tool objects, or names in
           which `*` matches any characters. With `[]`, the task only reads. Rules read it as `context.task`.
         - `delegated`: the input of runs in the block is not the user's text, so adapters do not report it.
@@ -132,6 +135,8 @@ class Nethical:
         if user is not ... or session:
             self._uses_scopes.set()
         inner = current().nested(user, session, facts, delegated)
+        if identifying_facts is not None:
+            inner = inner.identified_by(identifying_facts)
         if tools is not ...:
             listed = task.parse(tools)
             inner = dataclasses.replace(inner.narrowed(listed), listed=inner.listed + listed)

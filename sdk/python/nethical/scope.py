@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import json
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
@@ -34,6 +34,8 @@ class Scope:
     user: User | None = None
     session: str | None = None
     facts: Facts | None = None
+    #: The names of the facts that identify a call for its approval, or `None` for the cluster's default.
+    identifying_facts: tuple[str, ...] | None = None
     #: The tools that may be used for changes, or `None` if no task is declared. They can only be narrowed.
     tools: Task | None = None
     #: The names as this scope and the enclosing ones list them, before their intersection.
@@ -62,10 +64,19 @@ class Scope:
         if not isinstance(user, EllipsisType):
             inner = replace(inner, user=_checked_user(user))
         if self.user_id not in (None, inner.user_id):
-            inner = replace(inner, session=None, facts=None)
+            inner = replace(inner, session=None, facts=None, identifying_facts=None)
         if facts is not None:
             inner = replace(inner, facts=facts if callable(facts) else _json_object(facts, "`facts`"))
+            # An inherited list would omit the names of the new facts, which could then change after an approval.
+            inner = replace(inner, identifying_facts=None)
         return replace(inner, session=session or inner.session)
+
+    def identified_by(self, names: Iterable[str]) -> Scope:
+        """Return this scope with the names of its identifying facts."""
+        listed = tuple(names) if isinstance(names, Iterable) and not isinstance(names, str) else None
+        if listed is None or not all(isinstance(name, str) for name in listed):
+            raise Misconfigured(f'`identifying_facts` is {names!r}: pass a list of names, such as ["order_id"]')
+        return replace(self, identifying_facts=tuple(sorted(listed)))
 
     def narrowed(self, tools: Task | None) -> Scope:
         """Return this scope with only those of its tools that `tools` also permits."""
@@ -77,7 +88,7 @@ class Scope:
         user_id = user.get("id") if isinstance(user, Mapping) else user
         if user_id is None or self.user_id in (None, user_id):
             return self
-        return replace(self, user=user, session=None, facts=None)
+        return replace(self, user=user, session=None, facts=None, identifying_facts=None)
 
     def added_to(self, request: dict[str, Any]) -> dict[str, Any]:
         """Add the scope to a request's context. Its own values take precedence, but can only narrow the task."""
@@ -86,6 +97,9 @@ class Scope:
         tools = task.intersection(self.tools, None if own_task is None else task.from_context(own_task))
         if tools is not None:
             context["task"] = {"tools": list(tools)}
+
+        if self.identifying_facts is not None and "kind" in request:
+            context["call_identity"] = {"facts": list(self.identifying_facts), **(context.get("call_identity") or {})}
 
         own = context.get("user")
         if self.user and own is None:

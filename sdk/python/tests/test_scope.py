@@ -134,3 +134,19 @@ def test_the_facts_of_an_action_are_added_to_those_of_the_scope() -> None:
         node.guard().decide("refund", context=own)
         asyncio.run(node.guard().aio.decide("refund", context=own))
     assert [request["context"]["facts"] for request in node.requests] == [{"fraud": True, "tier": 2}] * 2
+
+
+def test_identifying_facts_apply_only_to_the_facts_that_they_describe() -> None:
+    with FakeNode(allows) as node:
+        guard = node.guard()
+        with guard.scope(user="mia", facts={"order": "A-17"}, identifying_facts=["order"]):
+            guard.decide("refund", context={"call_identity": {"args": ["cents"]}})
+            for inner in ({}, {"identifying_facts": []}, {"facts": {"invoice": 7}}, {"user": "eve"}):
+                with guard.scope(**inner):
+                    guard.decide("refund")
+            guard.decide("refund", context={"user": "eve"})
+            guard.observe("page", "text")
+        with pytest.raises(Misconfigured, match="identifying_facts"), guard.scope(identifying_facts="order"):
+            pass
+    identities = [request["context"].get("call_identity") for request in node.requests]
+    assert identities == [{"facts": ["order"], "args": ["cents"]}, {"facts": ["order"]}, {"facts": []}] + [None] * 4

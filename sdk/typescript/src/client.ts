@@ -31,7 +31,7 @@ declare const process: { env: Record<string, string | undefined> };
 const POLL_MS = 1_000;
 const POLL_MS_MAX = 15_000;
 const SETTLED = ["committed", "released", "late"];
-const SCOPE_FIELDS: (keyof Scope)[] = ["user", "session", "facts", "tools", "failClosed"];
+const SCOPE_FIELDS: (keyof Scope)[] = ["user", "session", "facts", "identifyingFacts", "tools", "failClosed"];
 
 /**
  * Client settings. The endpoints, tenant, agent and API key default to `NETHICAL_*` environment variables, and then to

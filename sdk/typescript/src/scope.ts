@@ -22,6 +22,11 @@ export interface Scope {
   /** The id of the conversation. It must be unique among all conversations of the agent, across users. */
   session?: string | undefined;
   facts?: Facts | undefined;
+  /**
+   * The names of the facts that identify a call. The others may change after an approval, unless an escalating rule
+   * reads them. An inner scope with its own `facts` does not inherit the names.
+   */
+  identifyingFacts?: readonly string[] | undefined;
   /** The tools that the task may use for changes. With `[]`, it only reads. An inner scope can only narrow them. */
   tools?: Tools;
   /** If true, calls need a decision even if their client has `failOpen`. An inner scope cannot undo this. */
@@ -84,7 +89,7 @@ export function enterNested(scope: ActiveScope): void {
 
 /** Validates a new scope, and completes it from the current one. Throws `Misconfigured` for a malformed field. */
 export function childScope(given: Scope): ActiveScope {
-  const { user, session, facts } = given;
+  const { user, session, facts, identifyingFacts } = given;
   let scope = { ...inheritedBy(userId(user)) };
 
   // `user: undefined` usually means that a lookup failed, so it must not select the enclosing scope's user.
@@ -101,7 +106,17 @@ export function childScope(given: Scope): ActiveScope {
     }
     scope.session = session;
   }
-  if (facts !== undefined) scope.facts = typeof facts === "function" ? facts : checkedFacts(facts, "the facts");
+  if (facts !== undefined) {
+    scope.facts = typeof facts === "function" ? facts : checkedFacts(facts, "the facts");
+    // An inherited list would omit the names of the new facts, which could then change after an approval.
+    scope.identifyingFacts = undefined;
+  }
+  if (identifyingFacts !== undefined) {
+    if (!Array.isArray(identifyingFacts) || identifyingFacts.some((name) => typeof name !== "string")) {
+      throw new Misconfigured('`identifyingFacts` is malformed: pass an array of names, such as ["order_id"]');
+    }
+    scope.identifyingFacts = [...identifyingFacts].sort();
+  }
   if ("tools" in given) {
     const listed = parseTask(given.tools);
     scope = { ...narrowed(scope, listed), listed: [...(scope.listed ?? []), ...listed] };
@@ -120,7 +135,7 @@ export function narrowed(scope: ActiveScope, task: Task | undefined): ActiveScop
 function inheritedBy(id: string | undefined): ActiveScope {
   const scope = currentScope();
   if (id === undefined || scope.user === undefined || id === userId(scope.user)) return scope;
-  return { ...scope, user: id, session: undefined, facts: undefined };
+  return { ...scope, user: id, session: undefined, facts: undefined, identifyingFacts: undefined };
 }
 
 export function userId(user: unknown): string | undefined {
@@ -138,11 +153,13 @@ export async function withScope(request: Json, defaultSession: string | undefine
   const given = isObject(request.context) ? request.context : {};
   const scope = inheritedBy(userId(given.user));
   const tools = intersection(scope.tools, (given.task ?? null) === null ? undefined : taskInContext(given.task));
+  const identity = request.kind && scope.identifyingFacts ? { facts: scope.identifyingFacts } : undefined;
   const context = {
     sub_agent: scope.subAgent,
     ...given,
     user: merged(isObject(given.user) && typeof scope.user === "string" ? { id: scope.user } : scope.user, given.user),
     facts: merged(await factsFor(request, scope), given.facts),
+    call_identity: merged(identity, given.call_identity),
     task: tools && { tools },
   };
   return {

@@ -82,3 +82,21 @@ scopes("a malformed scope stops the tool", async (guard, sent) => {
   }
   assert.deepEqual(sent(), []);
 });
+
+test("identifying facts apply only to the facts that they describe", async (t) => {
+  const node = await fakeNode(t, allows);
+  const guard = node.guard();
+  await guard.scope({ user: "mia", facts: { order: "A-17" }, identifyingFacts: ["order"] }, async () => {
+    await guard.authorize("refund", {}, { context: { call_identity: { args: ["cents"] } } });
+    for (const inner of [{}, { identifyingFacts: [] }, { facts: { invoice: 7 } }, { user: "eve" }]) {
+      await guard.scope(inner, () => guard.authorize("refund"));
+    }
+    await guard.authorize("refund", {}, { context: { user: "eve" } });
+    await guard.observe("page", "text");
+  });
+  assert.throws(() => guard.scope({ identifyingFacts: "order" }, assert.fail), /`identifyingFacts` is malformed/);
+  assert.deepEqual(
+    node.requests.map(({ context }) => context.call_identity),
+    [{ facts: ["order"], args: ["cents"] }, { facts: ["order"] }, { facts: [] }, ...Array(4).fill(undefined)],
+  );
+});
