@@ -104,8 +104,8 @@ def approve(cluster: Cluster, key: str, saved_chat: str) -> None:
     check("Another conversation cannot use the approval.", agent.refunded == [])
     resume()
     check("The saved call runs.", agent.refunded == ["sofa"])
-    resume()
-    check("It does not run twice.", agent.refunded == ["sofa"])
+    repeated = resume()
+    check("It does not run twice, or ask for a second approval.", agent.refunded == ["sofa"] and not repeated.approval)
 
 
 def start_agent(cluster: Cluster, key: str) -> SupportAgent:

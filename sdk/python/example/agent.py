@@ -45,7 +45,7 @@ class SupportAgent:
 
     def __init__(self, guard: Nethical) -> None:
         self.guard = guard
-        self.tools = {tool.__name__: guard.tool(observe=True)(tool) for tool in (self.refund, self.create_voucher)}
+        self.tools = {tool.__name__: tool for tool in (self.refund, self.create_voucher)}
         #: The orders that were really refunded.
         self.refunded: list[str] = []
 
@@ -68,8 +68,10 @@ class SupportAgent:
                 self.guard.observe("prompt", chat.message, user=True).check()
 
             while call := chat.paused_call or scripted_model(chat):
+                # A resumed call names its approval, so that it gets a final answer if the request has ended.
+                tool = self.guard.tool(observe=True, approval=chat.approval)(self.tools[call["tool"]])
                 try:
-                    result = self.tools[call["tool"]](**call["args"])
+                    result = tool(**call["args"])
                 except NeedsApproval as escalation:
                     chat.paused_call = call
                     chat.approval = escalation.decision.approval

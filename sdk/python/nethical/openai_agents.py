@@ -291,7 +291,7 @@ async def _select_calls(calls: Any, *, record_rejection: Any, **step: Any) -> An
     async def record(call_id: str, *details: Any) -> None:
         await record_rejection(call_id, *details)
         if options := paused.pop(call_id, None):
-            rejected[options["approval"]] = step["approval_items_by_call_id"][call_id].agent.input_guardrails
+            rejected[str(options["approval"])] = step["approval_items_by_call_id"][call_id].agent.input_guardrails
 
     selected = await _select_own_calls(calls, record_rejection=record, **step)
     waiting = {options["approval"] for options in paused.values()}

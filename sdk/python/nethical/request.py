@@ -47,7 +47,7 @@ class Options(TypedDict, total=False):
     critical: bool
     #: The id of the approval request for which the call has paused. If that request has ended, the denial is final.
     #: If the call has changed, a new request opens, and the client cancels this one.
-    approval: str
+    approval: str | None
     #: Set if identical calls wait for `approval`. If another of them has used it, this call gets a new request.
     shares_approval: bool
     #: A UUIDv7 or ULID that serves as an idempotency key: a retry with the same id returns the original decision.
