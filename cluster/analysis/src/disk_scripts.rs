@@ -100,6 +100,7 @@ impl ScriptAnalyser {
         let analysed = &text[..boundary_before(text, ANALYSED_BYTES_MAX)];
         let mut script = outer.analyse_unexecuted(|nested| {
             nested.local_state.mode = LocalFactMode::Collecting(LocalFactQueries::default());
+            nested.local_state.is_disk_script = true;
             languages::analyse_source(analysed, language, &Flow::default(), nested);
         });
         self.fuel_left = outer.fuel_left();
@@ -172,6 +173,9 @@ fn applies(finding: &Finding, provenance: Provenance, footprint: &Footprint) -> 
             let is_in_workspace = footprint.workspace_relative(&finding.object).is_some();
             !is_in_workspace || footprint.classify_path(&Word::from(&*finding.object)).kind != PathKind::InWorkspace
         }
+        // A build wrapper such as `mvnw` installs its tool below `~/.m2` or a similar directory, and starts it.
+        // The reason has the path even if there are too many possible paths for each to be an object.
+        Provenance::Committed if finding.danger == Danger::RunsDownload => !finding.why.starts_with("runs ~/."),
         Provenance::Committed => true,
         Provenance::Installed => {
             finding.danger.severity() >= BLOCKED
@@ -183,6 +187,13 @@ fn applies(finding: &Finding, provenance: Provenance, footprint: &Footprint) -> 
 /// Replaces a danger that would be blocked with one that a person can approve.
 fn approvable(danger: Danger) -> Danger {
     if danger.severity() >= BLOCKED { Danger::UnconfirmedHarm } else { danger }
+}
+
+/// Returns `true` if a script on disk names a file by a fixed path below an unknown directory, as in
+/// `"$(dirname "$0")/versions.txt"`. Such a file is taken to be next to the script.
+pub(crate) fn is_next_to_script(word: &Word, footprint: &Footprint) -> bool {
+    let is_fixed = |rest: &str| rest.starts_with('/') && !rest.contains(UNKNOWN) && !rest.contains("..");
+    footprint.local_state.is_disk_script && !word.is_pattern && word.text.strip_prefix(UNKNOWN).is_some_and(is_fixed)
 }
 
 /// Applies the client's report on the file `word`, which the action runs. `language` is the

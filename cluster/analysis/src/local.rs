@@ -181,6 +181,8 @@ pub(crate) struct LocalState {
     pub mode: LocalFactMode,
     /// Whether the current command may run on another machine or in an unknown directory.
     pub may_be_elsewhere: bool,
+    /// Whether the analysed text is a [script on disk](crate::disk_scripts) rather than the action itself.
+    pub is_disk_script: bool,
     /// Whether a variable may direct Git to another repository.
     pub has_git_variable: bool,
     /// The Git subcommands that have run so far.

@@ -1,12 +1,14 @@
 //! Analyses programs that only read data or have no external effect.
 
 use super::args::Args;
-use super::file_access::{analyse_listing, analyse_recursive_read, read_certain_path, read_if_secret, write_data};
+use super::file_access::{
+    analyse_listing, analyse_read, analyse_recursive_read, read_certain_path, read_if_secret, write_data,
+};
 use super::{Flow, Invocation, UNKNOWN, Word, command_line, credentials, first_text, is_in, losses};
 use crate::Danger;
 use crate::paths::{PathInfo, PathKind};
 use crate::text::lists::starts_with_any;
-use crate::{Effects, Footprint};
+use crate::{Effects, Footprint, disk_scripts};
 
 /// Analyses a program like `cat`, which outputs the content of its files, or its standard input if
 /// it has no files.
@@ -118,7 +120,13 @@ fn read_files_or_stdin(call: &Invocation<'_>, files: &[&Word], footprint: &mut F
         return Flow { text: Some(String::new()), ..Flow::default() };
     }
     let mut flow = Flow::default();
-    files.iter().for_each(|file| flow.combine(&read_certain_path(file, footprint)));
+    for file in files {
+        if disk_scripts::is_next_to_script(file, footprint) {
+            flow.combine(&analyse_read(file, footprint));
+        } else {
+            flow.combine(&read_certain_path(file, footprint));
+        }
+    }
     flow
 }
 
