@@ -27,7 +27,10 @@ pub(super) fn analyse_rm(call: &Invocation<'_>, footprint: &mut Footprint) {
     if args.has("i interactive") && !args.has("f") && call.input.is_absent() {
         return;
     }
-    args.operands.iter().for_each(|word| analyse_deletion(word, is_recursive, footprint));
+    // An empty operand names no file, although it resolves to the current directory.
+    for word in args.operands.iter().filter(|word| !word.text.is_empty()) {
+        analyse_deletion(word, is_recursive, footprint);
+    }
 }
 
 pub(super) fn analyse_shred(call: &Invocation<'_>, footprint: &mut Footprint) {

@@ -49,6 +49,19 @@ fn check(danger: Danger, dangerous: &[&str], harmless: &[&str]) {
 }
 
 #[test]
+fn an_empty_operand_deletes_nothing() {
+    check(
+        Danger::DeletesData,
+        &["rm -rf '' src", r#"cat list | while read size name; do rm -rf "$name"; done"#],
+        &[
+            r#"f=""; if [ -n "$f" ]; then rm -f "$f"; fi"#,
+            r#"d=; clean() { [ -n "$d" ] && rm -rf "$d"; }; trap clean EXIT; d=$(mktemp -d)"#,
+        ],
+    );
+    check(Danger::DestroysSystem, &[r#"d=; rm -rf "$d"/"#, r#"d=; rm -rf "$d"/*"#], &[]);
+}
+
+#[test]
 fn programs_have_effects() {
     for (command, effects) in [
         ("ls", Effects::READS),

@@ -173,7 +173,9 @@ impl Walker<'_> {
             if !self.footprint.charge_fuel(names.len() + line.len()) {
                 return;
             }
-            let pieces = line.trim().splitn(names.len(), char::is_whitespace).chain(std::iter::repeat(""));
+            // An unknown part may contain any number of fields.
+            let missing = if line.contains(UNKNOWN) { UNKNOWN_TEXT } else { "" };
+            let pieces = line.trim().splitn(names.len(), char::is_whitespace).chain(std::iter::repeat(missing));
             for (name, piece) in names.iter().zip(pieces) {
                 self.define(DefinitionKind::Variable, name, vec![Word::from(piece.trim())], input, row == 0);
             }
