@@ -69,7 +69,7 @@ fn read_script(run: &ScriptRun, analyser: &mut ScriptAnalyser, directories: &Kno
             let (content, metadata) = read_file(&path)?;
             let name = directories.analysis_name(&path);
             add_to_digest(&name, &content, &metadata, &mut digest);
-            if PROGRAM_SIGNATURES.iter().any(|signature| content.starts_with(signature)) {
+            if run.language.is_empty() && is_compiled(&content) {
                 continue;
             }
 
@@ -96,6 +96,13 @@ fn read_script(run: &ScriptRun, analyser: &mut ScriptAnalyser, directories: &Kno
     script.findings.truncate(FINDINGS_MAX);
     script.digest = hex::encode(digest.finish());
     Ok(script)
+}
+
+/// Returns `true` for a compiled program. A signature is not enough, because a shell runs a file as a script
+/// if the kernel rejects it and its first line has no null byte.
+fn is_compiled(content: &[u8]) -> bool {
+    PROGRAM_SIGNATURES.iter().any(|signature| content.starts_with(signature))
+        && content.iter().take_while(|byte| **byte != b'\n').any(|byte| *byte == 0)
 }
 
 /// Returns the path or glob of `run`. An unknown start is taken to be `base`, because in
