@@ -13,9 +13,10 @@ use std::sync::Arc;
 use super::danger::BLOCKED;
 use super::footprint::{FINDINGS_MAX, display_text};
 use super::fuel::{FUEL_MAX, Fuel};
+use super::knowledge::paths::PathTrait;
 use super::languages::{self, SHELL};
 use super::local::{LocalFactMode, LocalFactQueries, Script, ScriptFinding, ScriptRun};
-use super::paths::{HOME_DIRECTORIES_FIELD, HomeDirectories, PathKind, is_absolute};
+use super::paths::{HOME_DIRECTORIES_FIELD, HomeDirectories, PathInfo, PathKind, is_absolute};
 use super::programs::file_access::is_created_by_session;
 use super::programs::{Flow, UNKNOWN, Word};
 use super::written_scripts::{danger_when_run, deletes_unknown_path};
@@ -58,7 +59,7 @@ pub struct ScriptAnalysis {
 /// Where a script comes from, which determines how strictly it is judged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Provenance {
-    /// Installed software, a dependency or build output. Little of its code runs in any one call.
+    /// Installed software, a dependency or a built program. Little of its code runs in any one call.
     Installed,
     /// The file is unchanged since the last Git commit.
     Committed,
@@ -108,7 +109,8 @@ impl ScriptAnalyser {
             script.mark_too_complex(format_args!("{LIMIT_REASON} of {ANALYSED_BYTES_MAX} bytes"));
         }
 
-        let findings = reported_findings(path, &script, is_committed);
+        let is_bundle = language == "javascript" || run.language.is_empty() && analysed.contains('\0');
+        let findings = reported_findings(path, &script, is_bundle, is_committed);
         let runs = match script.local_state.mode {
             LocalFactMode::Collecting(queries) => queries.scripts,
             _ => BTreeSet::new(),
@@ -118,7 +120,13 @@ impl ScriptAnalyser {
 }
 
 /// Returns the findings in `script`, the analysis of the file at `path`, that apply to an action that runs it.
-fn reported_findings(path: &str, script: &Footprint, is_committed: impl FnOnce() -> bool) -> Vec<ScriptFinding> {
+/// See [`is_installed`] for `is_bundle`.
+fn reported_findings(
+    path: &str,
+    script: &Footprint,
+    is_bundle: bool,
+    is_committed: impl FnOnce() -> bool,
+) -> Vec<ScriptFinding> {
     // Ordinary scripts compute the names of the programs that they start, and of the paths that they delete.
     let mut candidates = Vec::new();
     for finding in &script.findings {
@@ -135,8 +143,7 @@ fn reported_findings(path: &str, script: &Footprint, is_committed: impl FnOnce()
 
     let footprint = script.reset_with_fuel(Fuel::default());
     let path_info = footprint.classify_path(&Word::literal(path));
-    let is_program_data = path.starts_with("~/.") && footprint.workspace_relative(path).is_none();
-    let provenance = if is_program_data || matches!(path_info.kind, PathKind::Installed | PathKind::Regenerable) {
+    let provenance = if is_installed(&path_info, is_bundle, &footprint) {
         Provenance::Installed
     } else if is_committed() {
         Provenance::Committed
@@ -161,6 +168,22 @@ fn reported_findings(path: &str, script: &Footprint, is_committed: impl FnOnce()
         findings.push(ScriptFinding { danger, object, why });
     }
     findings
+}
+
+/// Returns `true` if a file has [`Provenance::Installed`]. Scripts are also written by hand in directories such as
+/// `build` and `tmp`, so a file there only counts if it may contain its dependencies (`is_bundle`).
+fn is_installed(path_info: &PathInfo, is_bundle: bool, footprint: &Footprint) -> bool {
+    let relative = footprint.workspace_relative(&path_info.path);
+    match path_info.kind {
+        _ if relative.is_none() && path_info.path.starts_with("~/.") => true,
+        PathKind::Installed => true,
+        PathKind::Regenerable => {
+            is_bundle
+                || path_info.has_trait(PathTrait::Regenerable)
+                || relative.is_some_and(|relative| relative.starts_with("vendor/"))
+        }
+        _ => false,
+    }
 }
 
 /// Returns `true` if a finding in a script of this provenance is worth a person's attention.

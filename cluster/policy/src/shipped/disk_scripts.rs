@@ -72,6 +72,8 @@ fn a_dependency_needs_approval_only_for_the_worst_dangers() {
     for (text, verdict) in [(UPLOAD, Escalate), ("git reset --hard", Allow)] {
         check_session(&[with_script("source .venv/bin/activate", ".venv/bin/activate", text, false)], verdict);
     }
+    check_session(&[with_script("sh build/a.sh", "build/a.sh", "git push --force", false)], Escalate);
+    check_session(&[with_script("node dist/a.js", "dist/a.js", &" ".repeat(300_000), false)], Allow);
 }
 
 #[test]
