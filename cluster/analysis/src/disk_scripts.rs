@@ -271,6 +271,24 @@ pub(crate) fn check_redirected_run(word: &Word, language: &str, footprint: &mut 
     }
 }
 
+/// Records that the content of the file `word` may become the standard input of a later program.
+pub(crate) fn record_input(word: &Word, footprint: &mut Footprint) {
+    if footprint.local_state.is_active() {
+        let path = footprint.resolve_path(&word.text);
+        footprint.local_state.input_files.insert(path);
+    }
+}
+
+/// Adds the digests of the files that a program runs from its standard `input`. A [`Flow`] does not record which
+/// files its data came from, so these are all the recorded ones.
+pub(crate) fn check_input_run(input: &Flow, footprint: &mut Footprint) {
+    if input.has_files {
+        for path in std::mem::take(&mut footprint.local_state.input_files) {
+            check_run(&Word::literal(path), HASHED_FILE, footprint);
+        }
+    }
+}
+
 /// Records that the action writes to the normalised `path`, so that a report on that file may be outdated.
 pub(crate) fn record_write(path: &str, footprint: &mut Footprint) {
     if footprint.local_state.is_active() {

@@ -193,6 +193,8 @@ pub(crate) struct LocalState {
     pub copies: Vec<(String, String)>,
     /// The normalised paths that have been written so far, relative to the workspace if they are inside it.
     pub written_paths: BTreeSet<String>,
+    /// The resolved paths that `cat` or an input redirection has read, and that have not been run yet.
+    pub input_files: BTreeSet<String>,
     /// The normalised paths that were copied, moved away or tested for existence. Overwriting them
     /// afterwards is deliberate, as in `test -f .env || cp .env.example .env`.
     pub overwritable_paths: BTreeSet<String>,

@@ -625,6 +625,7 @@ impl<'a> Invocation<'a> {
     /// Analyses this program's standard input as source code in `language`.
     fn analyse_stdin_as_code(&self, language: &str, footprint: &mut Footprint) -> Flow {
         footprint.add_effects(Effects::RUNS_CODE);
+        crate::disk_scripts::check_input_run(self.input, footprint);
         if self.input.is_from_network {
             self.report_remote_code(footprint);
         }

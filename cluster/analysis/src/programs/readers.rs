@@ -121,6 +121,9 @@ fn read_files_or_stdin(call: &Invocation<'_>, files: &[&Word], footprint: &mut F
     }
     let mut flow = Flow::default();
     for file in files {
+        if call.name == "cat" {
+            disk_scripts::record_input(file, footprint);
+        }
         if disk_scripts::is_next_to_script(file, footprint) {
             flow.combine(&analyse_read(file, footprint));
         } else {

