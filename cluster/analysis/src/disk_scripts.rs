@@ -41,6 +41,13 @@ const COMPARISON_COST: usize = 16;
 /// The text with which a finding explains that a part of a script is too complex.
 const LIMIT_REASON: &str = "exceeds the analysis limit";
 
+impl ScriptRun {
+    /// Returns `false` if the file is only hashed.
+    pub fn is_analysed(&self) -> bool {
+        !matches!(self.language.as_str(), TASK_FILE | HASHED_FILE)
+    }
+}
+
 /// Analyses the scripts of one action on the client.
 #[derive(Debug)]
 pub struct ScriptAnalyser {
@@ -79,6 +86,20 @@ impl ScriptAnalyser {
         Self { workspace: workspace.to_owned(), home_directories, fuel_left: FUEL_MAX }
     }
 
+    /// Returns `true` if the file at `path` is installed software or a dependency.
+    pub fn is_installed(&self, path: &str) -> bool {
+        let footprint = self.footprint(Fuel::default());
+        is_installed(&footprint.classify_path(&Word::literal(path)), false, &footprint)
+    }
+
+    /// Returns an empty footprint in the workspace.
+    fn footprint(&self, fuel: Fuel) -> Footprint {
+        let mut footprint = Footprint::with_fuel(fuel);
+        footprint.workspace.clone_from(&self.workspace);
+        footprint.home_directories = Arc::clone(&self.home_directories);
+        footprint
+    }
+
     /// Analyses `text`, the content of the file at `path` that `run` selects.
     ///
     /// `is_committed` returns whether the file is unchanged since the last Git commit. It is only called
@@ -101,10 +122,8 @@ impl ScriptAnalyser {
         let Some(language) = language else { return ScriptAnalysis::default() };
 
         let units = self.fuel_left.max(SCRIPT_FUEL_MIN);
-        let mut outer = Footprint::with_fuel(Fuel::new(units));
+        let mut outer = self.footprint(Fuel::new(units));
         outer.directory.clone_from(&run.directory);
-        outer.workspace.clone_from(&self.workspace);
-        outer.home_directories = Arc::clone(&self.home_directories);
         let mut script = outer.analyse_unexecuted(|nested| {
             nested.local_state.mode = LocalFactMode::Collecting(LocalFactQueries::default());
             nested.local_state.is_disk_script = true;

@@ -13,10 +13,10 @@ use rustix::fs::{Mode, OFlags};
 
 use nethical_analysis::disk_scripts::ScriptAnalyser;
 use nethical_analysis::footprint::{FINDINGS_MAX, display_text};
-use nethical_analysis::glob;
-use nethical_analysis::local::{Script, ScriptRun};
+use nethical_analysis::local::{Script, ScriptFinding, ScriptRun};
 use nethical_analysis::paths::PathInfo;
 use nethical_analysis::programs::{UNKNOWN, Word};
+use nethical_analysis::{Danger, glob};
 
 use super::files::PROGRAM_SIGNATURES;
 use super::git::{Repository, TrackedState};
@@ -29,6 +29,8 @@ pub(super) const RUNS_MAX: usize = 32;
 const FILES_MAX: usize = 32;
 /// Maximum length of a chain of scripts that run each other.
 const DEPTH_MAX: usize = 4;
+/// Maximum number of files that one Git command looks up.
+const PATHSPECS_MAX: usize = 512;
 /// Maximum number of bytes that are read from one file.
 const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// The directories whose files belong to the kernel. Reading them may block or consume data.
@@ -60,12 +62,22 @@ fn read_script(run: &ScriptRun, analyser: &mut ScriptAnalyser, directories: &Kno
     let mut script = Script::default();
     let mut digest = Context::new(&SHA256);
     let mut visited = BTreeSet::new();
+    let mut skipped = BTreeSet::new();
     let mut pending = VecDeque::from([(run.clone(), directories.workspace.clone(), 1_usize)]);
     while let Some((run, base, depth)) = pending.pop_front() {
         for path in selected_files(&run, base.as_deref(), directories) {
-            if visited.len() == FILES_MAX || !visited.insert((path.clone(), run.language.clone())) {
+            let key = (path.clone(), run.language.clone());
+            if visited.contains(&key) {
                 continue;
             }
+            if visited.len() == FILES_MAX || depth > DEPTH_MAX {
+                if run.is_analysed() {
+                    skipped.insert(path);
+                }
+                continue;
+            }
+            visited.insert(key);
+
             let (content, metadata) = read_file(&path)?;
             let name = directories.analysis_name(&path);
             add_to_digest(&name, &content, &metadata, &mut digest);
@@ -73,7 +85,9 @@ fn read_script(run: &ScriptRun, analyser: &mut ScriptAnalyser, directories: &Kno
                 continue;
             }
 
-            let analysis = analyser.analyse(&run, &name, &String::from_utf8_lossy(&content), || is_committed(&path));
+            let analysis = analyser.analyse(&run, &name, &String::from_utf8_lossy(&content), || {
+                are_committed(std::slice::from_ref(&path))
+            });
             for mut finding in analysis.findings {
                 if depth > 1 {
                     finding.why =
@@ -84,11 +98,19 @@ fn read_script(run: &ScriptRun, analyser: &mut ScriptAnalyser, directories: &Kno
             if analysis.is_shell {
                 script.shell_scripts.push(name);
             }
-            if depth < DEPTH_MAX {
-                for nested in analysis.runs {
-                    pending.push_back((nested, path.parent().map(Path::to_path_buf), depth + 1));
-                }
+            for nested in analysis.runs {
+                pending.push_back((nested, path.parent().map(Path::to_path_buf), depth + 1));
             }
+        }
+    }
+
+    // Like any other analysis limit, these are only a danger if a script is uncommitted.
+    if !skipped.is_empty() {
+        let mut files: Vec<PathBuf> = visited.into_iter().map(|(path, _)| path).chain(skipped).collect();
+        files.retain(|path| !analyser.is_installed(&directories.analysis_name(path)));
+        if !are_committed(&files) {
+            let why = format!("exceeds the analysis limit of {FILES_MAX} scripts, or of {DEPTH_MAX} in a chain");
+            script.findings.push(ScriptFinding { danger: Danger::UnconfirmedHarm, object: String::new(), why });
         }
     }
 
@@ -158,10 +180,17 @@ fn add_to_digest(name: &str, content: &[u8], metadata: &Metadata, digest: &mut C
     digest.update(content);
 }
 
-/// Returns `true` if Git tracks the file at the real `path`, and it is unchanged since the last commit.
-fn is_committed(path: &Path) -> bool {
-    let Some((directory, name)) = path.parent().zip(path.file_name()) else { return false };
-    let Some(repository) = Repository::discover(directory) else { return false };
-    let tracked = repository.tracked_files(&[format!(":(literal){}", name.to_string_lossy())]);
-    tracked.is_some_and(|files| files.get(path) == Some(&TrackedState::Committed))
+/// Returns `true` if Git tracks all files at the real `paths`, and they are unchanged since the last commit.
+fn are_committed(paths: &[PathBuf]) -> bool {
+    let by_directory = paths.chunk_by(|left, right| left.parent() == right.parent());
+    for siblings in by_directory.flat_map(|siblings| siblings.chunks(PATHSPECS_MAX)) {
+        let Some(repository) = siblings[0].parent().and_then(Repository::discover) else { return false };
+        let names = siblings.iter().filter_map(|path| path.file_name());
+        let pathspecs: Vec<String> = names.map(|name| format!(":(literal){}", name.to_string_lossy())).collect();
+        let Some(tracked) = repository.tracked_files(&pathspecs) else { return false };
+        if siblings.iter().any(|path| tracked.get(path) != Some(&TrackedState::Committed)) {
+            return false;
+        }
+    }
+    true
 }
