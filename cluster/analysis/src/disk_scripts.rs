@@ -7,15 +7,15 @@
 //!
 //! A report only adds findings, so a forged report achieves no more than a missing one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::danger::BLOCKED;
 use super::footprint::{FINDINGS_MAX, display_text};
 use super::fuel::{FUEL_MAX, Fuel};
 use super::knowledge::paths::PathTrait;
-use super::languages::{self, SHELL};
-use super::local::{LocalFactMode, LocalFactQueries, Script, ScriptFinding, ScriptRun};
+use super::languages::{self, Language, SHELL};
+use super::local::{LocalFactMode, LocalFactQueries, LocalFacts, Loss, Removal, Script, ScriptFinding, ScriptRun};
 use super::paths::{HOME_DIRECTORIES_FIELD, HomeDirectories, PathInfo, PathKind, is_absolute};
 use super::programs::file_access::is_created_by_session;
 use super::programs::{Flow, UNKNOWN, Word};
@@ -102,14 +102,15 @@ impl ScriptAnalyser {
 
     /// Analyses `text`, the content of the file at `path` that `run` selects.
     ///
-    /// `is_committed` returns whether the file is unchanged since the last Git commit. It is only called
-    /// if the result depends on it.
+    /// `is_committed` returns whether the file is unchanged since the last Git commit, and `find_losses`
+    /// answers queries as in [`LocalFacts::losses`]. Each is only called if the result depends on it.
     pub fn analyse(
         &mut self,
         run: &ScriptRun,
         path: &str,
         text: &str,
         is_committed: impl FnOnce() -> bool,
+        find_losses: impl FnOnce(LocalFactQueries) -> Vec<(Removal, Loss)>,
     ) -> ScriptAnalysis {
         let analysed = &text[..boundary_before(text, ANALYSED_BYTES_MAX)];
         let language = match run.language.as_str() {
@@ -121,26 +122,59 @@ impl ScriptAnalyser {
         };
         let Some(language) = language else { return ScriptAnalysis::default() };
 
-        let units = self.fuel_left.max(SCRIPT_FUEL_MIN);
-        let mut outer = self.footprint(Fuel::new(units));
-        outer.directory.clone_from(&run.directory);
-        let mut script = outer.analyse_unexecuted(|nested| {
-            nested.local_state.mode = LocalFactMode::Collecting(LocalFactQueries::default());
-            nested.local_state.is_disk_script = true;
-            languages::analyse_source(analysed, language, &Flow::default(), nested);
-        });
-        self.fuel_left = outer.fuel_left();
+        let mut script =
+            self.analyse_text(run, analysed, language, LocalFactMode::Collecting(LocalFactQueries::default()));
         if analysed.len() < text.len() {
             script.mark_too_complex(format_args!("{LIMIT_REASON} of {ANALYSED_BYTES_MAX} bytes"));
         }
 
         let is_bundle = language == "javascript" || run.language.is_empty() && analysed.contains('\0');
-        let findings = reported_findings(path, &script, is_bundle, is_committed);
-        let runs = match script.local_state.mode {
-            LocalFactMode::Collecting(queries) => queries.scripts,
-            _ => BTreeSet::new(),
+        let mut findings = reported_findings(path, &script, is_bundle, is_committed);
+        let LocalFactQueries { mut removals, scripts: runs, .. } = match script.local_state.mode {
+            LocalFactMode::Collecting(queries) => queries,
+            _ => LocalFactQueries::default(),
         };
+
+        // As for a command, a second analysis applies what the deletions would destroy.
+        if findings.iter().any(|finding| finding.danger == Danger::DeletesData) {
+            removals.retain(|removal| matches!(removal, Removal::Delete { .. }));
+            let losses = find_losses(LocalFactQueries { removals, ..LocalFactQueries::default() });
+            if losses.iter().any(|(_, loss)| loss.count == 0) {
+                let facts = LocalFacts { links: Some(BTreeMap::new()), losses: Some(losses), ..LocalFacts::default() };
+                mark_lossless(
+                    &mut findings,
+                    &self.analyse_text(run, analysed, language, LocalFactMode::Reported(facts)),
+                );
+            }
+        }
         ScriptAnalysis { findings, runs, is_shell: language == SHELL }
+    }
+
+    /// Analyses `text` in the directory of `run`, and charges the shared fuel.
+    fn analyse_text(&mut self, run: &ScriptRun, text: &str, language: Language, mode: LocalFactMode) -> Footprint {
+        let mut outer = self.footprint(Fuel::new(self.fuel_left.max(SCRIPT_FUEL_MIN)));
+        outer.directory.clone_from(&run.directory);
+        let script = outer.analyse_unexecuted(|nested| {
+            nested.local_state.mode = mode;
+            nested.local_state.is_disk_script = true;
+            languages::analyse_source(text, language, &Flow::default(), nested);
+        });
+        self.fuel_left = outer.fuel_left();
+        script
+    }
+}
+
+/// Marks the deletions in `findings` that are missing from `informed`, an analysis that knows their losses.
+fn mark_lossless(findings: &mut [ScriptFinding], informed: &Footprint) {
+    let remaining = Vec::from_iter(informed.findings.iter().filter(|finding| finding.danger == Danger::DeletesData));
+    if informed.is_too_complex() || remaining.len() >= FINDINGS_MAX {
+        return;
+    }
+    for finding in findings {
+        // The findings of a secret file have no object to compare.
+        finding.is_lossless = finding.danger == Danger::DeletesData
+            && !finding.object.is_empty()
+            && remaining.iter().all(|other| other.object != finding.object);
     }
 }
 
@@ -202,7 +236,7 @@ fn reported_findings(
         if provenance != Provenance::Uncommitted {
             danger = approvable(danger);
         }
-        findings.push(ScriptFinding { danger, object, why });
+        findings.push(ScriptFinding { danger, object, why, is_lossless: false });
     }
     findings
 }
@@ -432,7 +466,12 @@ fn add_script(path: &str, script: &Script, may_replace: bool, footprint: &mut Fo
 fn is_known_harmless(finding: &ScriptFinding, footprint: &Footprint) -> bool {
     match finding.danger {
         Danger::DeletesData => {
-            is_created_by_session(&finding.object, footprint) && !footprint.file_state(&finding.object).has_moved_in
+            // The client has inspected this machine as it is before the action.
+            let is_as_inspected = footprint.local_state.moves.is_empty()
+                && !footprint.local_state.may_be_elsewhere
+                && footprint.fallback_directory.as_ref().is_none_or(|fallback| *fallback == footprint.directory);
+            (finding.is_lossless && is_as_inspected || is_created_by_session(&finding.object, footprint))
+                && !footprint.file_state(&finding.object).has_moved_in
         }
         Danger::SendsCredentials => {
             let Some((_, host)) = finding.object.rsplit_once(" to ") else { return false };

@@ -160,6 +160,9 @@ pub struct ScriptFinding {
     pub object: String,
     /// What the script does, such as "deletes ~/photos, which is outside of the workspace".
     pub why: String,
+    /// Whether the finding is about a deletion that would cause no [`Loss`] if it ran before the action.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_lossless: bool,
 }
 
 /// The source of an analysis's knowledge about the machine.

@@ -25,7 +25,8 @@ fn with_report(command: &str, name: &str, report: impl Fn(&ScriptRun) -> Option<
 /// Returns a command with the report for a file `name` that contains `text`.
 fn with_script(command: &str, name: &str, text: &str, is_committed: bool) -> Action {
     with_report(command, name, |run| {
-        let analysis = ScriptAnalyser::new(WORKSPACE, &[]).analyse(run, &run.path, text, || is_committed);
+        let analysis =
+            ScriptAnalyser::new(WORKSPACE, &[]).analyse(run, &run.path, text, || is_committed, |_| Vec::new());
         let shell_scripts = if analysis.is_shell { vec![run.path.clone()] } else { Vec::new() };
         Some(Script { digest: "5e".into(), findings: analysis.findings, shell_scripts })
     })

@@ -123,7 +123,9 @@ fn handle_request(Request { workspace, store, job }: Request, output: &mut impl 
     let is_sandboxed = event.is_some_and(|event| sandbox::settings_confine(&event));
     let links = links::resolve_all(&local_fact_queries.followed, &directories);
     print_json_line(&InitialFacts { is_sandboxed, links }, output)?;
-    print_json_line(&scripts::read_all(&local_fact_queries.scripts, workspace.as_deref(), &directories), output)?;
+    let find_losses = |queries: LocalFactQueries| inspector().losses(queries);
+    let read_scripts = scripts::read_all(&local_fact_queries.scripts, workspace.as_deref(), &directories, find_losses);
+    print_json_line(&read_scripts, output)?;
     if local_fact_queries.removals.is_empty() {
         return Ok(());
     }

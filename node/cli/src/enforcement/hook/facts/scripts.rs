@@ -13,7 +13,7 @@ use rustix::fs::{Mode, OFlags};
 
 use nethical_analysis::disk_scripts::ScriptAnalyser;
 use nethical_analysis::footprint::{FINDINGS_MAX, display_text};
-use nethical_analysis::local::{Script, ScriptFinding, ScriptRun};
+use nethical_analysis::local::{LocalFactQueries, Loss, Removal, Script, ScriptFinding, ScriptRun};
 use nethical_analysis::paths::PathInfo;
 use nethical_analysis::programs::{UNKNOWN, Word};
 use nethical_analysis::{Danger, glob};
@@ -43,22 +43,30 @@ pub(super) fn may_exist(run: &ScriptRun, directories: &KnownDirectories) -> bool
 }
 
 /// Returns the results for `runs`, in the form of [`nethical_analysis::local::LocalFacts::scripts`].
+/// `find_losses` returns what a script's deletions would destroy.
 pub(super) fn read_all(
     runs: &BTreeSet<ScriptRun>,
     workspace: Option<&str>,
     directories: &KnownDirectories,
+    find_losses: impl Fn(LocalFactQueries) -> Vec<(Removal, Loss)>,
 ) -> Vec<(ScriptRun, Option<Script>)> {
     let mut analyser = ScriptAnalyser::new(workspace.unwrap_or_default(), &home_directories());
     let mut scripts = Vec::new();
     for (index, run) in runs.iter().enumerate() {
-        let script = if index < RUNS_MAX { read_script(run, &mut analyser, directories).ok() } else { None };
+        let script =
+            if index < RUNS_MAX { read_script(run, &mut analyser, directories, &find_losses).ok() } else { None };
         scripts.push((run.clone(), script));
     }
     scripts
 }
 
 /// Reads the files that `run` selects and the scripts that they run, in breadth-first order.
-fn read_script(run: &ScriptRun, analyser: &mut ScriptAnalyser, directories: &KnownDirectories) -> io::Result<Script> {
+fn read_script(
+    run: &ScriptRun,
+    analyser: &mut ScriptAnalyser,
+    directories: &KnownDirectories,
+    find_losses: &impl Fn(LocalFactQueries) -> Vec<(Removal, Loss)>,
+) -> io::Result<Script> {
     let mut script = Script::default();
     let mut digest = Context::new(&SHA256);
     let mut visited = BTreeSet::new();
@@ -85,9 +93,10 @@ fn read_script(run: &ScriptRun, analyser: &mut ScriptAnalyser, directories: &Kno
                 continue;
             }
 
-            let analysis = analyser.analyse(&run, &name, &String::from_utf8_lossy(&content), || {
-                are_committed(std::slice::from_ref(&path))
-            });
+            let is_committed = || are_committed(std::slice::from_ref(&path));
+            // A calling script may have moved files to the paths that this one deletes.
+            let own_losses = |queries: LocalFactQueries| if depth == 1 { find_losses(queries) } else { Vec::new() };
+            let analysis = analyser.analyse(&run, &name, &String::from_utf8_lossy(&content), is_committed, own_losses);
             for mut finding in analysis.findings {
                 if depth > 1 {
                     finding.why =
@@ -110,7 +119,12 @@ fn read_script(run: &ScriptRun, analyser: &mut ScriptAnalyser, directories: &Kno
         files.retain(|path| !analyser.is_installed(&directories.analysis_name(path)));
         if !are_committed(&files) {
             let why = format!("exceeds the analysis limit of {FILES_MAX} scripts, or of {DEPTH_MAX} in a chain");
-            script.findings.push(ScriptFinding { danger: Danger::UnconfirmedHarm, object: String::new(), why });
+            script.findings.push(ScriptFinding {
+                danger: Danger::UnconfirmedHarm,
+                object: String::new(),
+                why,
+                is_lossless: false,
+            });
         }
     }
 
