@@ -307,7 +307,7 @@ pub(crate) fn check_run(word: &Word, language: &str, footprint: &mut Footprint) 
             && std::iter::once(&path).chain(&script.shell_scripts).any(|file| is_written(file, footprint))
         {
             footprint.mark_incomplete(format_args!(
-                "changes a shell script before {} runs (run it in a separate command)",
+                "changes a shell script and runs {} in the same command, so the new content cannot be checked",
                 display_text(&path)
             ));
         }
