@@ -125,8 +125,26 @@ pub fn mask(detectors: &Detectors, summary: &mut ActionSummary) {
         target.value = mask_target(detectors, target.kind, &target.value);
     }
     for harm in &mut summary.harms {
-        *harm = excerpt(detectors, harm, usize::MAX);
+        *harm = mask_harm(detectors, harm);
     }
+}
+
+/// Masks the description of a harm. The analysis normalises telephone and account numbers, after which the
+/// detectors no longer recognise them, so every long number is masked like an address.
+fn mask_harm(detectors: &Detectors, harm: &str) -> String {
+    const ADDRESS_DIGITS_MIN: usize = 7;
+
+    let mut words = Vec::new();
+    for word in excerpt(detectors, harm, usize::MAX).split(' ') {
+        let core = word.trim_matches(|letter: char| !letter.is_alphanumeric());
+        let digit_count = core.bytes().filter(u8::is_ascii_digit).count();
+        if digit_count >= ADDRESS_DIGITS_MIN && core.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
+            words.push(word.replace(core, &masked_address(detectors, core)));
+        } else {
+            words.push(word.to_owned());
+        }
+    }
+    words.join(" ")
 }
 
 /// Masks an address like a recipient in a summary, as in `a***@x.example` or `****3000`.

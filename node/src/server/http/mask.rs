@@ -22,7 +22,7 @@ use nethical_protocol::control::Redaction;
 use nethical_protocol::json::Json;
 
 /// The fields of a stored action that contain its content, and that are therefore masked.
-const CONTENT_FIELDS: [&str; 4] = ["args", "context", "harms", "resource"];
+const CONTENT_FIELDS: [&str; 3] = ["args", "context", "resource"];
 
 /// The built-in detectors.
 pub(super) static DETECTORS: LazyLock<Detectors> = LazyLock::new(Detectors::new);
@@ -52,8 +52,9 @@ pub fn response(response: &mut dyn Any) {
         mask_summaries(summary, source);
         targets.iter_mut().for_each(mask_target);
         mask_approved_targets(remembered);
+        let masked_action = serde_json::to_string(stored_action).unwrap_or_default();
         for change in changes {
-            mask_change(change);
+            mask_change(change, &masked_action);
         }
         *user_message = user_message.as_deref().map(|message| mask_text(message, Form::Plain));
     } else if let Some(TargetList { targets, .. }) = response.downcast_mut() {
@@ -79,13 +80,16 @@ fn mask_text(plain: &str, form: Form) -> String {
     Redactor::new(&DETECTORS, Redaction::Standard, Mode::Review).redact(plain, form).0.into_owned()
 }
 
-/// Masks the values of a changed field. They are masked under the field's name, which can mark them as personal.
-fn mask_change(change: &mut ChangedField) {
-    let name = serde_json::Value::from(change.field.rsplit('.').next().unwrap_or_default()).to_string();
+/// Masks the values of a changed field. A value can be personal only because of its surroundings, so both are
+/// hidden unless the new one is visible in `masked_action`, the JSON text of the masked action.
+fn mask_change(change: &mut ChangedField, masked_action: &str) {
     for value in change.before.iter_mut().chain(&mut change.after) {
-        let masked = mask_text(&format!("{{{name}:{value}}}"), Form::Json);
-        let members: BTreeMap<String, Box<RawValue>> = serde_json::from_str(&masked).unwrap_or_default();
-        *value = members.values().next().map_or("null", |member| member.get()).to_owned();
+        *value = mask_text(value, Form::Json);
+    }
+    if !change.after.as_ref().is_some_and(|after| masked_action.contains(after.as_str())) {
+        for value in change.before.iter_mut().chain(&mut change.after) {
+            r#""[MASKED]""#.clone_into(value);
+        }
     }
     change.field = mask_text(&change.field, Form::Plain);
 }
@@ -107,6 +111,8 @@ fn mask_target(target: &mut Target) {
 fn mask_action(action: &mut Json) {
     let fields = serde_json::to_string(action).and_then(|json| serde_json::from_str(&json));
     let mut fields: BTreeMap<String, Box<RawValue>> = fields.unwrap_or_default();
+    // The summary has the same harms, and masks them.
+    fields.remove("harms");
     for (_, value) in fields.iter_mut().filter(|(name, _)| CONTENT_FIELDS.contains(&name.as_str())) {
         *value =
             RawValue::from_string(mask_text(value.get(), Form::Json)).unwrap_or_else(|_| RawValue::NULL.to_owned());
@@ -129,13 +135,20 @@ mod tests {
     }
 
     #[test]
-    fn the_changes_of_an_approval_are_masked() {
+    fn the_changes_and_harms_of_an_approval_are_masked() {
         let json = r#"{"id": "2.1.1", "state": "pending", "reasons": [], "opened_at_ns": 1, "expires_at_ns": 2,
-            "changes": [{"field": "args.to", "before": "\"ann@example.com\"", "after": "900"}]}"#;
+            "action": {"args": {"to": 900, "contact": {"key": "phone", "value": "4155552671"}},
+                       "harms": ["targets 14155552671"]},
+            "summary": {"harms": ["targets 14155552671, which the user did not name"]},
+            "changes": [{"field": "args.to", "before": "\"ann@example.com\"", "after": "900"},
+                        {"field": "args.contact.value", "before": "\"4155552672\"", "after": "\"4155552671\""},
+                        {"field": "args.phone.home", "before": "\"4155552673\""}]}"#;
         let mut shown: ApprovalView = serde_json::from_str(json).expect("an approval");
         response(&mut shown);
         assert_eq!(shown.changes[0].before.as_deref(), Some(r#""[EMAIL_ADDRESS]@example.com""#));
         assert_eq!(shown.changes[0].after.as_deref(), Some("900"));
+        let shown = serde_json::to_string(&shown).expect("JSON");
+        assert!(!shown.contains("415555"), "{shown}");
     }
 
     #[test]
