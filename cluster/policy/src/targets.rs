@@ -169,7 +169,12 @@ fn danger_target(finding: &Finding, action: &Action, footprint: &Footprint) -> R
     let object = command.as_ref().unwrap_or(object);
     // The same text is not the same call if the shell substitutes a part of it.
     let has_substitution = is_exact_call && action.args_json.contains(['$', '`']);
-    if object.is_empty() || is_partial || has_substitution {
+    if has_substitution {
+        return Err(
+            "the command contains `$` or a backtick, so the same text may do something else next time".to_owned()
+        );
+    }
+    if object.is_empty() || is_partial {
         return Err(format!("the object of the danger {name} is not known exactly"));
     }
 
@@ -223,8 +228,8 @@ fn only_id_argument(args: &Value<'_>) -> Option<String> {
     if is_plain_name && is_single && ids.next().is_none() { Some(name.to_string()) } else { None }
 }
 
-/// Returns `true` for a positive integer, a UUID, or letters and digits with an optional prefix, such as `cus_9aB`
-/// or `ORD-2027-15`. A word such as `all` and a range such as `1-100` have none of these forms.
+/// Returns `true` for a positive integer, a UUID, or letters and digits with an optional prefix, such as `cus_9aB`.
+/// A word such as `all` and a range such as `1-100` have none of these forms.
 fn is_single_id(text: &str) -> bool {
     let parts: Vec<&str> = text.split(['-', '_']).take(ID_BYTES_MAX).collect();
     let is_alphanumeric = |part: &&str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric());
@@ -234,7 +239,7 @@ fn is_single_id(text: &str) -> bool {
     }
     let has_prefix = parts[0].bytes().all(|byte| byte.is_ascii_alphabetic());
     let is_uuid = parts.iter().map(|part| part.len()).eq([8, 4, 4, 4, 12]);
-    parts.len() == 1 || has_prefix || is_uuid
+    parts.len() == 1 || (has_prefix && parts.len() == 2) || is_uuid
 }
 
 fn is_positive_integer(digits: &str) -> bool {

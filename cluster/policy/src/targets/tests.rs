@@ -257,6 +257,7 @@ fn only_the_id_of_a_single_object_may_vary_in_a_call() {
         r#"{"id":0}"#,
         r#"{"id":-1}"#,
         r#"{"id":"1-100"}"#,
+        r#"{"id":"ORD-1-100"}"#,
         r#"{"id":"everyone"}"#,
         r#"{"status":"active"}"#,
         r#"{"paid":4}"#,

@@ -4,7 +4,7 @@
 //! state, as `days_since_purchase` does. An approval must not apply to another object, but should survive a
 //! change of state that no escalating rule reads. Only the application knows which is which, so it can list
 //! the identifying facts. Without that list, every fact is identifying unless both its name and its value show
-//! that it is a state. A fact that is misjudged in this way only causes another request for approval.
+//! that it is a state. A state that is not recognised only causes another request for approval.
 
 use std::collections::BTreeSet;
 
@@ -17,12 +17,12 @@ use nethical_protocol::fields::JsonFields;
 
 /// The last words in the names of numbers that measure or count, as in `refund_count`. An amount or a total is
 /// not among them, because it may be the only statement of how much the call moves.
-const MEASUREMENTS: &str = "age attempts balance count days hours minutes months ms percent ratio remaining retries \
+const MEASUREMENTS: &str = "age attempts balance count days hours minutes months ms remaining retries \
     score seconds stock weeks years";
 /// The first words in such names, as in `days_since_purchase`.
 const DURATIONS: &str = "days hours minutes months seconds weeks years";
 /// The last words in the names of values from a fixed set, as in `customer_tier`.
-const CLASSIFICATIONS: &str = "level priority sentiment status tier";
+const CLASSIFICATIONS: &str = "priority sentiment status tier";
 /// The names of the time at which the facts were collected.
 const COLLECTION_TIMES: &str = "checked_at fetched_at now timestamp today updated_at";
 /// Objects that are nested more deeply are identifying as a whole.
@@ -112,6 +112,8 @@ mod tests {
             ("last_order", json!("A"), json!("B"), false),
             ("appointment", json!("2027-01-07T09:00"), json!("2027-01-08T09:00"), false),
             ("status", json!({ "of": 1 }), json!({ "of": 2 }), false),
+            ("access_level", json!("read"), json!("admin"), false),
+            ("discount_percent", json!(5), json!(100), false),
             ("total", json!(900), json!(9_000), false),
             ("orders", json!([1]), json!([1, 2]), false),
         ] {
