@@ -228,7 +228,7 @@ fn show(view: &ApprovalView, format: Format) -> anyhow::Result<()> {
     }
 
     if let Some(previous) = view.previous {
-        table.add_row(row!["changed since", format!("request {previous}: {}", describe_changes(&view.changes))]);
+        table.add_row(row!["differs from", format!("request {previous}: {}", describe_changes(&view.changes))]);
     }
     if let Some(user) = &view.user {
         table.add_row(row!["user", user]);
@@ -278,7 +278,7 @@ fn show(view: &ApprovalView, format: Format) -> anyhow::Result<()> {
 /// Describes how an action differs from that of an earlier request, as in `args.amount was 900, is 950`.
 fn describe_changes(changes: &[ChangedField]) -> String {
     if changes.is_empty() {
-        return "a file, a script, an earlier result, a redacted value or the escalating rules".to_owned();
+        return "a script, a file, an earlier result, a redacted value or a rule has changed".to_owned();
     }
     let describe = |ChangedField { field, before, after }: &ChangedField| {
         format!("{field} was {}, is {}", before.as_deref().unwrap_or("absent"), after.as_deref().unwrap_or("absent"))

@@ -183,8 +183,8 @@ pub struct ApprovalView {
     pub answers: Vec<ApprovalAnswer>,
     /// The earlier approval that did not cover this action.
     pub previous: Option<DecisionId>,
-    /// How the action differs from that of `previous`, in up to 16 fields. It can be empty if only a file, a
-    /// script or an earlier result differs. A list of approvals omits it.
+    /// How the action differs from that of `previous`, in up to 16 fields. It omits differences in
+    /// files, scripts, earlier results and redacted values. A list of approvals omits it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<ChangedField>,
     /// Id of the audit record of the latest of `answers`.

@@ -12,7 +12,9 @@ use nethical_protocol::json::Json;
 /// The fields of a recorded action that are compared, in the order in which they are reported.
 const COMPARED_FIELDS: [&str; 9] =
     ["name", "kind", "args", "resource", "session", "context", "cost", "cohort", "region"];
-/// Maximum number of changes that are reported.
+/// The hook's report on files and scripts, which consists of digests that mean nothing to a person.
+const LOCAL_FACTS_PATH: &str = "context.local_facts";
+/// Maximum number of changes that are reported. If there are more, whole objects are reported instead.
 const CHANGES_MAX: usize = 16;
 /// Objects that are nested more deeply are compared as a whole.
 const DEPTH_MAX: usize = 4;
@@ -26,14 +28,23 @@ pub(super) fn between(before: &Json, after: &Json) -> Vec<ChangedField> {
     let [before, after] = [before, after].map(|action| serde_json::to_string(action).unwrap_or_default());
     let [before, after] = [&before, &after].map(|action| members(action).unwrap_or_default());
     let mut changes = Vec::new();
-    for field in COMPARED_FIELDS {
-        compare(field, before.get(field).copied(), after.get(field).copied(), DEPTH_MAX, &mut changes);
+    for depth in (0..=DEPTH_MAX).rev() {
+        changes.clear();
+        for field in COMPARED_FIELDS {
+            compare(field, before.get(field).copied(), after.get(field).copied(), depth, &mut changes);
+        }
+        if changes.len() <= CHANGES_MAX {
+            break;
+        }
     }
     changes
 }
 
 fn compare(path: &str, before: Option<&str>, after: Option<&str>, depth: usize, changes: &mut Vec<ChangedField>) {
-    if changes.len() >= CHANGES_MAX || before.map(canonical_json) == after.map(canonical_json) {
+    if changes.len() > CHANGES_MAX
+        || path == LOCAL_FACTS_PATH
+        || before.map(canonical_json) == after.map(canonical_json)
+    {
         return;
     }
     if depth > 0
@@ -88,13 +99,11 @@ mod tests {
     }
 
     #[test]
-    fn the_report_is_bounded() {
+    fn too_many_changes_are_summarized_instead_of_omitted() {
         let action = |value: &str| {
             let args: BTreeMap<String, &str> = (0..100).map(|number| (format!("a{number}"), value)).collect();
             serde_json::json!({ "args": args }).to_string()
         };
-        let found = changes(&action("x"), &action(&"y".repeat(1_000)));
-        assert_eq!(found.len(), CHANGES_MAX);
-        assert_eq!(found[0], r#"args.a0: "x" to "[1002 bytes]""#);
+        assert_eq!(changes(&action("x"), &action("yy")), [r#"args: "[991 bytes]" to "[1091 bytes]""#]);
     }
 }
