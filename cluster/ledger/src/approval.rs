@@ -78,8 +78,10 @@ pub struct Approval {
     pub answers: Vec<Answer>,
     /// The person who caused the latest transition, if that was a withdrawal.
     pub withdrawn_by: Option<KeyedId>,
-    /// Index of the audit leaf that records the latest transition. It is `None` from an erasure until the
-    /// next log entry, because the command that erases a person has only one leaf of its own.
+    /// Index of the audit leaf of the latest denial or withdrawal.
+    pub corrected_in: Option<u64>,
+    /// Index of the audit leaf that records the latest transition. If that was the side effect of an erasure or
+    /// a decision, it is `None` until the next log entry, because a command has only one leaf of its own.
     pub last_leaf_index: Option<u64>,
     /// Leaf index of the requester's earlier approval that did not cover this action.
     pub previous: Option<u64>,

@@ -1054,6 +1054,8 @@ pub enum TargetChangeV1 {
         ttl_s: u64,
         /// The approver's credential.
         author: TargetAuthor,
+        /// Whether the targets accompany an approving answer, and must not outlive its withdrawal.
+        follows_answer: bool,
     },
     /// Removes the targets, whether they are approved or proposed.
     Revoke,
@@ -1114,6 +1116,9 @@ pub enum ApprovalChangeV1 {
         eligible_for: u8,
         /// Seconds of log time until the approval expires, if the person has chosen that.
         ttl_s: Option<u32>,
+        /// The approval's latest audit leaf when the person's request arrived. The change is invalid after a
+        /// later denial or withdrawal, which a resent request must not undo.
+        seen_leaf_index: u64,
     },
     /// A person denies the action.
     Deny(ApproverV1),

@@ -394,7 +394,7 @@ mod tests {
     #[test]
     fn an_anonymous_caller_has_only_the_gateway_permissions() {
         for permission in Permission::ALL {
-            let expected = if matches!(permission, Permission::Decide | Permission::Assert) {
+            let expected = if matches!(permission, Permission::Decide | Permission::Assert | Permission::Track) {
                 Ok(())
             } else {
                 Err(Code::Unauthenticated)

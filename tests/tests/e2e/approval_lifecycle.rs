@@ -135,7 +135,10 @@ fn a_rule_can_require_two_people_other_than_the_requester() {
         let view = shop.change(key, &id, "approve");
         assert!(view["state"] == "pending" && view["waiting_for"][0]["count"] == 1, "{view}");
     }
-    for key in [&user, &requester, &shop.approver("latecomer")] {
+    let administrator = shop.key("admin --role tenant_admin");
+    let request = br#"{"name": "latecomer", "role": "approver", "tenant": "shop"}"#;
+    let (_, created) = shop.cluster.send_as(&administrator, "POST", 1, "/v1/keys", request).expect("a response");
+    for key in [&user, &requester, created["key"].as_str().unwrap_or_else(|| panic!("{created}"))] {
         assert_eq!(shop.change(key, &id, "approve")["code"], "forbidden");
     }
     assert_eq!(shop.ask(&wire), id);
@@ -170,7 +173,9 @@ fn only_the_requester_reads_and_cancels_its_request() {
     let id = shop.ask(&refund);
     shop.change(&ann, &id, "approve");
 
-    for other in ["other --role gateway", "bot --role agent --agent support"].map(|arguments| shop.key(arguments)) {
+    for other in ["other --role gateway", "bot --role agent --agent support", "app --role gateway --agent billing"]
+        .map(|arguments| shop.key(arguments))
+    {
         assert_eq!(shop.show(&other, &id)["code"], "not-found");
         assert_eq!(shop.change(&other, &id, "cancel")["code"], "not-found");
     }
@@ -204,7 +209,7 @@ fn revoking_a_key_lists_its_unused_approvals_and_can_withdraw_them() {
     let id = shop.ask(&call("refund"));
     shop.change(created["key"].as_str().expect("a key"), &id, "approve");
 
-    let key_id = created["id"].as_str().expect("an id");
+    let key_id = created["credential"]["id"].as_str().expect("an id");
     for (option, state) in [("", "removable"), (" --remove-changes", "removed")] {
         let revocation = shop.run(&format!("key revoke {key_id}{option}"));
         let item = &revocation["changes"]["items"][0];
@@ -231,20 +236,21 @@ fn erasing_a_person_closes_their_requests() {
 fn a_changed_call_opens_a_new_request_that_shows_the_change() {
     let shop = Shop::start();
     let ann = shop.approver("ann");
-    let id = shop.ask(&call("refund"));
-    shop.change(&ann, &id, "approve");
+    let approved = || {
+        let id = shop.ask(&call("refund"));
+        shop.change(&ann, &id, "approve");
+        id
+    };
     let changed = |pointer: &str, value: &Value| {
         let mut action = call("refund");
         *action.pointer_mut(pointer).expect("a field") = value.clone();
         action
     };
 
-    for (pointer, value) in [
-        ("/args/amount", json!(901)),
-        ("/session", json!("another chat")),
-        ("/context/facts/order", json!("B")),
-        ("/context/facts/limit_count", json!(101)),
-    ] {
+    for (pointer, value) in
+        [("/args/amount", json!(901)), ("/context/facts/order", json!("B")), ("/context/facts/limit_count", json!(101))]
+    {
+        let id = approved();
         let decision = shop.resume(&changed(pointer, &value), &id);
         let view = shop.show(&ann, decision["approval"]["id"].as_str().unwrap_or_else(|| panic!("{decision}")));
         let change = &view["changes"][0];
@@ -254,7 +260,10 @@ fn a_changed_call_opens_a_new_request_that_shows_the_change() {
             "{view}"
         );
     }
-    assert_eq!(shop.decide(&changed("/context/user/id", &json!("piet")))["verdict"], "escalate");
+    let id = approved();
+    for pointer in ["/session", "/context/user/id"] {
+        assert_eq!(shop.decide(&changed(pointer, &json!("another")))["verdict"], "escalate", "{pointer}");
+    }
 
     let mut same = changed("/args/amount", &json!(900.0));
     same["context"]["facts"]["days_since_purchase"] = json!(4);

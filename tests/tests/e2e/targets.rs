@@ -328,3 +328,15 @@ fn without_a_quorum_a_list_is_incomplete_and_a_revocation_fails() {
         cluster.send("DELETE", 1, &format!("/v1/approved-targets/{target}"), b"").expect("a response");
     assert_eq!(status, 503, "{problem}");
 }
+
+#[test]
+fn a_withdrawn_action_is_not_allowed_by_a_target_from_another_approval() {
+    let cluster = &Cluster::start_one_node().expect("a cluster");
+    let [first, second] = [40, 41].map(|amount| pay(cluster, "ben", ROOFER, amount));
+    approve(cluster, &first, "");
+    approve(cluster, &second, " --remember");
+    ok(cluster, &format!("approval withdraw {} --approver ann", text(&first["approval"]["id"])));
+
+    assert_eq!(pay(cluster, "ben", ROOFER, 40)["verdict"], "escalate");
+    assert_eq!(pay(cluster, "ben", ROOFER, 42)["verdict"], "allow");
+}

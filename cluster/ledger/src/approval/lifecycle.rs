@@ -8,7 +8,7 @@
 //! 2. An answer counts only for the requirements that still lacked people when it was given. Removing any
 //!    approving answer therefore leaves the approval short of one, so a withdrawal always stops the action.
 //! 3. A denial discards all approving answers, so withdrawing a denial never allows the action.
-//! 4. Only `pending`, `approved` and `denied` have outgoing transitions, and only until the expiry time.
+//! 4. Only `pending`, `approved` and `denied` can lead to `approved`, and only until the expiry time.
 
 use nethical_protocol::decision::{ApprovalEvent, ApprovalState};
 use nethical_protocol::ids::KeyedId;
@@ -62,7 +62,13 @@ impl Approval {
             // A denial keeps its state after the expiry time, but can no longer be changed.
             _ if now_ns >= self.until_ns => return Err(Rejection::Invalid),
 
-            (Pending | Approved | Denied, Input::Change(Approve { approver, eligible_for, ttl_s })) => {
+            (
+                Pending | Approved | Denied,
+                Input::Change(Approve { approver, eligible_for, ttl_s, seen_leaf_index }),
+            ) => {
+                if self.corrected_in > Some(seen_leaf_index) {
+                    return Err(Rejection::Invalid);
+                }
                 self.approve(approver, eligible_for, leaf_index)?;
                 self.extend_expiry(ttl_s, now_ns);
                 if self.is_complete() {
@@ -90,7 +96,7 @@ impl Approval {
             }
 
             (Pending | Approved, Input::Change(Cancel)) => (Cancelled, ApprovalEvent::Cancelled),
-            (Pending | Approved, Input::Change(Confirm)) => (Confirmed, ApprovalEvent::Confirmed),
+            (Pending | Approved | Declined, Input::Change(Confirm)) => (Confirmed, ApprovalEvent::Confirmed),
             (Pending, Input::Change(Decline)) => (Declined, ApprovalEvent::Declined),
             (Pending, Input::Change(Close { .. })) | (Approved, Input::Change(Close { even_if_approved: true })) => {
                 (Closed, ApprovalEvent::Closed)
@@ -101,6 +107,9 @@ impl Approval {
         self.state = state;
         self.last_leaf_index = Some(leaf_index);
         self.withdrawn_by = if let Input::Change(Withdraw { person }) = input { Some(person) } else { None };
+        if matches!(event, ApprovalEvent::Denied | ApprovalEvent::Withdrawn) {
+            self.corrected_in = Some(leaf_index);
+        }
         if self.has_ended() {
             // An approval with a long lifetime could otherwise occupy the table for weeks.
             self.until_ns = self.until_ns.min(now_ns.saturating_add(APPROVAL_RETENTION_S * SECOND_NS));
@@ -108,7 +117,7 @@ impl Approval {
         Ok(event)
     }
 
-    /// Returns `true` if the approval has a final state.
+    /// Returns `true` if the approval can no longer be answered or used.
     pub fn has_ended(&self) -> bool {
         !self.state.is_open() && self.state != ApprovalState::Denied
     }

@@ -7,7 +7,7 @@
 //!   closed), the action creates a new approval.
 //! - The digest also covers the escalating rules, so an approval survives other changes to the policy.
 //! - Approved targets that cover every cause of the escalation have the effect of an approval, but
-//!   are not used up. A denial or an approval of the exact action takes precedence.
+//!   are not used up. An answer for the exact action takes precedence.
 //! - An approval overrides only the escalation by policy. If another check denies the action, the
 //!   approval remains unused.
 //! - A caller may state which approval it has waited for. If that approval has ended, the action is
@@ -162,7 +162,7 @@ impl Ledger {
     }
 
     /// Returns what applies to an escalated action, in this order of precedence: a denial, an
-    /// approval, approved targets, or a pending approval.
+    /// approval, a withdrawn answer, approved targets, or a pending approval.
     fn find_approval(&self, decide: &DecideV1, now_ns: u64) -> Option<Review> {
         let newest = self.approvals.newest(decide.requester(), decide.review.digest);
         sometimes!(
@@ -178,8 +178,10 @@ impl Ledger {
             _ => None,
         });
         sometimes!(matches!(exact, Some(Review::Pending(_))), "an action matched a pending approval");
+        let was_withdrawn = newest.is_some_and(|(_, approval)| approval.corrected_in.is_some());
         match exact {
             Some(Review::Denied(_) | Review::Approved(_)) => exact,
+            Some(Review::Pending(_)) if was_withdrawn => exact,
             _ if self.has_approved_targets(decide, now_ns) => Some(Review::ApprovedTargets),
             _ => exact,
         }
@@ -236,10 +238,20 @@ impl Ledger {
             required: terms.required.clone(),
             answers: Vec::new(),
             withdrawn_by: None,
+            corrected_in: None,
             last_leaf_index: Some(key.leaf_index),
             previous: self.previous_approval(decide),
             named_user: decide.named_user,
         };
+
+        // One paused call must not end up with two approvals.
+        let is_same_call =
+            |old: &Approval| (old.owner, old.session, old.tool) == (opened.owner, opened.session, opened.tool);
+        if let Some(leaf_index) = decide.review.expected
+            && self.expected_approval(decide).is_some_and(is_same_call)
+        {
+            self.end_as_side_effect(ApprovalKey { leaf_index, ..key }, ApprovalChangeV1::Cancel);
+        }
         self.store_approval(key, opened);
     }
 
@@ -292,18 +304,22 @@ impl Ledger {
         OutcomeV1::Reviewed(resolution)
     }
 
-    /// Closes the open approvals of an erased agent or person. Their timers add the audit leaves, as soon as
-    /// log time advances.
+    /// Closes the open approvals of an erased agent or person.
     pub(super) fn close_approvals_of(&mut self, subject: SubjectId) {
-        let close = Input::Change(ApprovalChangeV1::Close { even_if_approved: true });
         for key in self.approvals.of_subject(subject) {
-            if let Some(mut approval) = self.approval(&key)
-                && approval.transition(close, self.now_ns, self.next_leaf).is_ok()
-            {
-                approval.last_leaf_index = None;
-                approval.until_ns = self.now_ns.saturating_add(1);
-                self.store_approval(key, approval);
-            }
+            self.end_as_side_effect(key, ApprovalChangeV1::Close { even_if_approved: true });
+        }
+    }
+
+    /// Closes or cancels an approval during another command. Its timer adds the audit leaf, as soon as log time
+    /// advances.
+    fn end_as_side_effect(&mut self, key: ApprovalKey, change: ApprovalChangeV1) {
+        if let Some(mut approval) = self.approval(&key)
+            && approval.transition(Input::Change(change), self.now_ns, self.next_leaf).is_ok()
+        {
+            approval.last_leaf_index = None;
+            approval.until_ns = self.now_ns.saturating_add(1);
+            self.store_approval(key, approval);
         }
     }
 
@@ -338,7 +354,7 @@ impl Ledger {
         let leaf_index = self.next_leaf;
         let event = if approval.last_leaf_index.is_none() {
             approval.last_leaf_index = Some(leaf_index);
-            ApprovalEvent::Closed
+            if approval.state == ApprovalState::Cancelled { ApprovalEvent::Cancelled } else { ApprovalEvent::Closed }
         } else {
             let Ok(event) = approval.transition(Input::Expire, due_ns, leaf_index) else { return };
             sometimes!(true, "an approval expired");

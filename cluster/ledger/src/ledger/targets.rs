@@ -3,12 +3,13 @@
 //! Only the command `ChangeTargets`, which an approver requests, approves a target. A decision reads
 //! the targets when it is applied, so a revocation covers every later log position (G6).
 
-use nethical_protocol::decision::Verdict;
+use nethical_protocol::decision::{ApprovalState, Verdict};
 use nethical_protocol::ids::{GroupId, KeyedId};
 use nethical_protocol::limits::{TARGET_TTL_S_DEFAULT, TARGET_TTL_S_MAX, TARGETS_PER_ACTION_MAX};
 
 use super::Ledger;
 use super::expire::SWEPT_PER_DECISION;
+use crate::approval::ApprovalKey;
 use crate::command::{ChangeTargetsV1, DecideV1, RecordPosition, TargetAuthor, TargetChangeV1};
 use crate::outcome::{DecidedV1, OutcomeV1};
 use crate::targets::{TargetEntry, TargetStatus, Targets};
@@ -41,6 +42,9 @@ impl Ledger {
         if is_already_revoked || !(1..=TARGETS_PER_ACTION_MAX).contains(&ids.len()) {
             return OutcomeV1::NoEffect;
         }
+        if self.contradicts_approval(command) {
+            return OutcomeV1::Conflict { leaf_index: command.decision.leaf_index, group: None };
+        }
         if let Err(stale) = self.use_keys(&command.actor, command.encryption.as_ref()) {
             return OutcomeV1::Stale(stale);
         }
@@ -49,7 +53,7 @@ impl Ledger {
             self.targets.proposed.remove(*id);
         }
         let until_ns = match command.change {
-            TargetChangeV1::Approve { ttl_s, author } => self.approve_targets(command, ttl_s, author),
+            TargetChangeV1::Approve { ttl_s, author, .. } => self.approve_targets(command, ttl_s, author),
             TargetChangeV1::Revoke => {
                 for id in ids {
                     self.targets.approved.remove(*id);
@@ -58,6 +62,19 @@ impl Ledger {
             }
         };
         OutcomeV1::TargetsChanged { until_ns }
+    }
+
+    /// Returns `true` if a command would approve the targets of an action that is denied, or whose approval was
+    /// withdrawn after the answer that the command follows.
+    fn contradicts_approval(&self, command: &ChangeTargetsV1) -> bool {
+        let TargetChangeV1::Approve { follows_answer, .. } = command.change else { return false };
+        let key = ApprovalKey { slot: command.actor.slot, leaf_index: command.decision.leaf_index };
+        let approval = if command.decision.group.0 == self.group { self.approvals.get(&key) } else { None };
+        match approval.map(|approval| approval.state) {
+            Some(ApprovalState::Denied) => true,
+            None | Some(ApprovalState::Approved | ApprovalState::Used) => false,
+            Some(_) => follows_answer,
+        }
     }
 
     /// Stores the targets of a command as approved, and returns their expiry time.

@@ -246,7 +246,12 @@ fn submit(bench: &mut Bench, approvals: &mut Vec<ModelApproval>, step: Step) {
 fn request(bench: &mut Bench, model: &mut ModelApproval, person: usize, change: Change) {
     let (name, eligible_for) = PEOPLE[person];
     let command = match change {
-        Change::Approve => ApprovalChangeV1::Approve { approver: approver(name), eligible_for, ttl_s: None },
+        Change::Approve => ApprovalChangeV1::Approve {
+            approver: approver(name),
+            eligible_for,
+            ttl_s: None,
+            seen_leaf_index: bench.ledger.leaf_count(),
+        },
         Change::Deny => ApprovalChangeV1::Deny(approver(name)),
         Change::Withdraw => ApprovalChangeV1::Withdraw { person: id(name) },
         Change::RevokeCredential => ApprovalChangeV1::WithdrawCredential(credential_hash(name)),
@@ -303,7 +308,12 @@ fn ask(bench: &mut Bench, ttl_s: u32) -> (u64, Verdict) {
 }
 
 fn approve_for(bench: &mut Bench, approval: u64, name: &str, ttl_s: Option<u32>) {
-    let change = ApprovalChangeV1::Approve { approver: approver(name), eligible_for: 1, ttl_s };
+    let change = ApprovalChangeV1::Approve {
+        approver: approver(name),
+        eligible_for: 1,
+        ttl_s,
+        seen_leaf_index: bench.ledger.leaf_count(),
+    };
     bench.apply(HeaderV1::DecideApproval(bench.change_approval(approval, change)));
 }
 
@@ -333,6 +343,43 @@ fn the_lifetime_of_a_withdrawn_answer_does_not_apply_to_the_next_one() {
 
     bench.now_ns += 10 * SECOND_NS;
     assert_eq!(ask(&mut bench, 10).1, Verdict::Escalate);
+}
+
+#[test]
+fn a_resent_answer_does_not_undo_a_withdrawal_or_a_denial() {
+    for correction in [ApprovalChangeV1::Withdraw { person: id("ben") }, ApprovalChangeV1::Deny(approver("ann"))] {
+        let mut bench = Bench::ready();
+        let (approval, _) = ask(&mut bench, 3_600);
+        let mut answer = bench.review(approval, true, "ann");
+        if let ApprovalChangeV1::Approve { seen_leaf_index, .. } = &mut answer.change {
+            *seen_leaf_index = approval;
+        }
+        bench.apply(HeaderV1::DecideApproval(answer.clone()));
+        bench.apply(HeaderV1::DecideApproval(bench.change_approval(approval, correction)));
+
+        let resent = bench.apply(HeaderV1::DecideApproval(answer)).outcome;
+        assert!(matches!(resent, OutcomeV1::Conflict { .. }), "{resent:?}");
+        assert!(!ask(&mut bench, 3_600).1.is_allowed());
+    }
+}
+
+#[test]
+fn a_paused_call_that_changes_keeps_only_its_new_request() {
+    let mut bench = Bench::ready();
+    let (first, _) = ask(&mut bench, 3_600);
+    approve_for(&mut bench, first, "ann", None);
+    let resume = |bench: &mut Bench, version: &str| {
+        let mut decide = escalation(bench, "a", 0, 3_600);
+        decide.review.digest = id(version);
+        decide.review.expected = Some(first);
+        bench.decide(decide).verdict
+    };
+
+    let second = bench.ledger.leaf_count();
+    assert_eq!(resume(&mut bench, "changed"), Verdict::Escalate);
+    approve_for(&mut bench, second, "ann", None);
+    let verdicts = ["changed", "changed", ACTIONS[0].0].map(|version| resume(&mut bench, version));
+    assert_eq!(verdicts, [Verdict::Allow, Verdict::Block, Verdict::Block]);
 }
 
 #[test]

@@ -143,7 +143,12 @@ impl Bench {
     /// Builds an approver's answer to an approval of tenant `t`.
     pub fn review(&self, decision: u64, approves: bool, name: &str) -> ApprovalDecisionV1 {
         let approver = approver(name);
-        let approve = ApprovalChangeV1::Approve { approver, eligible_for: 1, ttl_s: None };
+        let approve = ApprovalChangeV1::Approve {
+            approver,
+            eligible_for: 1,
+            ttl_s: None,
+            seen_leaf_index: self.ledger.leaf_count(),
+        };
         let change = if approves { approve } else { ApprovalChangeV1::Deny(approver) };
         ApprovalDecisionV1 { approver: approver.name, ..self.change_approval(decision, change) }
     }
@@ -201,7 +206,8 @@ pub fn targets(names: &str) -> TargetsV1 {
 /// Builds a command that approves [`targets`] of agent `a` for `ttl_s` seconds, or revokes them if that
 /// is 0.
 pub fn change_targets(names: &str, ttl_s: u64) -> HeaderV1 {
-    let approve = TargetChangeV1::Approve { ttl_s, author: TargetAuthor::from_credential("key") };
+    let approve =
+        TargetChangeV1::Approve { ttl_s, author: TargetAuthor::from_credential("key"), follows_answer: false };
     HeaderV1::ChangeTargets(Box::new(ChangeTargetsV1 {
         actor: actor("t", "a"),
         named_user: id("user ben"),

@@ -330,7 +330,7 @@ fn the_digest_covers_every_kind_of_state() {
     }
     assert_eq!(
         bench.apply(HeaderV1::DecideApproval(deny)).outcome,
-        OutcomeV1::Conflict { leaf_index: 14, group: None }
+        OutcomeV1::Conflict { leaf_index: 15, group: None }
     );
     bench.now_ns += 1;
     bench.apply(HeaderV1::Tick);

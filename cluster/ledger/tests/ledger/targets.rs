@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use nethical_ledger::command::{ApprovalChangeV1, DecideV1, HeaderV1, TransferV1, VerdictOrAllow};
+use nethical_ledger::command::{
+    ApprovalChangeV1, DecideV1, HeaderV1, TargetAuthor, TargetChangeV1, TransferV1, VerdictOrAllow,
+};
 use nethical_ledger::ledger::reconcile_slots;
 use nethical_ledger::outcome::OutcomeV1;
 use nethical_protocol::control::ControlUpdate;
@@ -43,6 +45,27 @@ fn a_revocation_covers_an_action_that_was_evaluated_before_it() {
 
     bench.apply(change_targets("landlord", 0));
     assert_eq!(bench.decide(in_flight).verdict, Verdict::Escalate);
+}
+
+#[test]
+fn targets_that_follow_an_answer_are_not_approved_after_its_withdrawal() {
+    for is_withdrawn in [false, true] {
+        let mut bench = Bench::ready();
+        let approval = bench.ledger.leaf_count();
+        bench.decide(payment(&bench, "landlord"));
+        bench.apply(HeaderV1::DecideApproval(bench.review(approval, true, "ann")));
+        if is_withdrawn {
+            let withdrawal = ApprovalChangeV1::Withdraw { person: id("ben") };
+            bench.apply(HeaderV1::DecideApproval(bench.change_approval(approval, withdrawal)));
+        }
+
+        let HeaderV1::ChangeTargets(mut command) = change_targets("landlord", 60) else { unreachable!() };
+        let author = TargetAuthor::from_credential("ann");
+        command.decision.leaf_index = approval;
+        command.change = TargetChangeV1::Approve { ttl_s: 60, author, follows_answer: true };
+        bench.apply(HeaderV1::ChangeTargets(command));
+        assert_eq!(count(&bench), usize::from(!is_withdrawn));
+    }
 }
 
 #[test]

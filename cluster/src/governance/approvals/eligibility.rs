@@ -7,6 +7,7 @@ use nethical_audit::leaf::DecisionLeaf;
 use nethical_audit_store::body::{PolicyAttributesV1, RequiredApproversV1};
 use nethical_ledger::approval::Approval;
 use nethical_ledger::command::REQUIREMENTS_MAX;
+use nethical_policy::TENANT_PREFIX;
 use nethical_protocol::api::MissingApprovers;
 use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::decision::ApprovalState;
@@ -42,7 +43,10 @@ pub(super) fn eligible_for(
             let is_valid = if rule.cluster_groups.contains(group) { !is_tenant_created } else { predates_escalation };
             is_valid && membership.groups.contains(group)
         };
-        let counts = if rule.groups.is_empty() { predates_escalation } else { rule.groups.iter().any(is_member) };
+        // A tenant's administrator could otherwise be both of the people whom the cluster's rule requires.
+        let is_independent =
+            if rule.rule.starts_with(TENANT_PREFIX) { predates_escalation } else { !is_tenant_created };
+        let counts = if rule.groups.is_empty() { is_independent } else { rule.groups.iter().any(is_member) };
         eligible |= u8::from(counts) << position;
     }
     if eligible != 0 {
@@ -51,7 +55,7 @@ pub(super) fn eligible_for(
 
     let describe = |rule: &RequiredApproversV1| format!("rule `{}` requires {}", rule.rule, missing(rule, rule.count));
     Err(forbidden(format!(
-        "{}; if the tenant created your API key, it does not count for groups in the cluster's policy, or for \
+        "{}; if the tenant created your API key, it does not count for the cluster's policy and its groups, or for \
          approvals that are older than the key",
         required.iter().map(describe).join(", and ")
     )))

@@ -93,6 +93,8 @@ struct Entry {
     /// Whether the coding agent asks its own user to confirm the call. The user's next prompt then
     /// makes the pending approval obsolete.
     prompts_user: bool,
+    /// Whether the approval has been recorded as declined.
+    is_declined: bool,
 }
 
 /// The most recent prompts and tool calls.
@@ -115,14 +117,22 @@ impl HookHistory {
                     call: Some(hash_of(call)),
                     pending_approval: *pending,
                     prompts_user: *prompts_user,
+                    is_declined: false,
                 });
                 (Vec::new(), false)
             }
             HookEvent::PromptSubmitted => {
-                self.push(Entry { tenant, session, call: None, pending_approval: None, prompts_user: false });
+                self.push(Entry {
+                    tenant,
+                    session,
+                    call: None,
+                    pending_approval: None,
+                    prompts_user: false,
+                    is_declined: false,
+                });
                 let no_id = Some(hash_of(""));
                 let change_for = |entry: &Entry| {
-                    if entry.session != session || !entry.prompts_user {
+                    if entry.session != session || !entry.prompts_user || entry.is_declined {
                         return None;
                     }
                     // The result of a call without an id cannot be recognised, so the user's answer is unknown.
@@ -163,6 +173,11 @@ impl HookHistory {
             if let Some(change) = change_for(entry)
                 && let Some(id) = entry.pending_approval.take()
             {
+                // A prompt can arrive while the tool is running, in which case its result corrects the record.
+                if change == ApprovalChangeV1::Decline {
+                    entry.pending_approval = Some(id);
+                    entry.is_declined = true;
+                }
                 changes.insert(id, change);
             }
         }
@@ -222,6 +237,13 @@ mod tests {
             assert_eq!(history.record(BANK, 1, &next), (vec![(ID, change)], false));
             assert_eq!(history.record(BANK, 1, &next), (vec![], false));
         }
+    }
+
+    #[test]
+    fn a_result_that_arrives_after_the_next_prompt_corrects_the_record() {
+        let mut history = waiting(true);
+        history.record(BANK, 1, &HookEvent::PromptSubmitted);
+        assert_eq!(history.record(BANK, 1, &ran("a")).0, [(ID, ApprovalChangeV1::Confirm)]);
     }
 
     #[test]

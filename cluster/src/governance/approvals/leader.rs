@@ -123,11 +123,11 @@ impl ResolveApprovalRequestV1 {
         match (answer, attributes) {
             (AnswerV1::Deny, _) => Ok(ApprovalChangeV1::Deny(approver)),
             (AnswerV1::Withdraw, _) => Ok(ApprovalChangeV1::Withdraw { person }),
-            (AnswerV1::Approve(ttl_s), Some(attributes)) => {
+            (AnswerV1::Approve { ttl_s, seen_leaf_index }, Some(attributes)) => {
                 eligibility::check_not_requester(tenant, &self.name, self.approval, escalated.user, attributes)?;
-                Ok(ApprovalChangeV1::Approve { approver, eligible_for, ttl_s })
+                Ok(ApprovalChangeV1::Approve { approver, eligible_for, ttl_s, seen_leaf_index })
             }
-            (AnswerV1::Approve(_), None) => {
+            (AnswerV1::Approve { .. }, None) => {
                 let detail = format!(
                     "approval {} is {}, and cannot be approved because its action is no longer readable",
                     self.approval,
@@ -196,6 +196,9 @@ fn conflict(
                 format!("approval {id} expired{since}; the agent must ask again"),
             );
         }
+        (_, ApprovalChangeV1::Approve { seen_leaf_index, .. }) if approval.corrected_in > Some(seen_leaf_index) => {
+            format!("approval {id} is {state}, and was denied or withdrawn while your request was under way")
+        }
         (ApprovalState::Pending, ApprovalChangeV1::Approve { .. }) => {
             let required = attributes.map_or(&[][..], |attributes| &attributes.approvers);
             let missing = eligibility::waiting_for(required, approval).iter().join(" and ");
@@ -204,6 +207,15 @@ fn conflict(
         (ApprovalState::Pending, _) => format!("approval {id} is pending, and has no answer to withdraw"),
         // The requester is not told who answered.
         (_, ApprovalChangeV1::Cancel) => format!("approval {id} is already {state}"),
+        (
+            ApprovalState::Closed | ApprovalState::Used,
+            ApprovalChangeV1::Deny(_) | ApprovalChangeV1::Withdraw { .. },
+        ) => {
+            format!(
+                "approval {id} was already {state}{since}; if it was always allowed or remembered, find its target \
+                 with `nethical approval targets`, and end that with `nethical approval revoke`"
+            )
+        }
         (ApprovalState::Denied, _) => {
             format!("approval {id} was already denied{since}; only that person can change the answer, until it expires")
         }
@@ -224,18 +236,26 @@ impl ApprovalsRequestV1 {
         let (replica, _) = confirmed_local_leader(&approvals.replicas, self.group, REQUEST_TIMEOUT).await?;
         let deleted_tenants: BTreeSet<_> =
             approvals.control_cache.view().deleted_tenants().all().map(|deleted| deleted.event.id).collect();
+        let topology = approvals.topology.latest();
+        // Requesters poll single approvals, which must not scan the table.
+        if let Some(leaf_index) = self.leaf_index {
+            let id = topology.decision_id(self.group, leaf_index);
+            let slot = Slot(escalated_leaf(&approvals, &replica, id).await?.slot);
+            let approval = replica.machine.lock().ledger.approval(&ApprovalKey { slot, leaf_index });
+            let approval = approval.filter(|approval| !deleted_tenants.contains(&approval.agent.tenant));
+            return Ok(Vec::from_iter(approval.map(|approval| (id, approval))));
+        }
+
         let machine = replica.machine.lock();
         let matches_filter = |(id, approval): &(DecisionId, &Approval)| {
             id.leaf_index > self.after
                 && !deleted_tenants.contains(&approval.agent.tenant)
-                && self.leaf_index.is_none_or(|only| id.leaf_index == only)
                 && self.tenant.is_none_or(|tenant| approval.agent.tenant == tenant)
                 && self.user.is_none_or(|user| approval.user == user)
                 && self.tool.is_none_or(|tool| approval.tool == tool)
                 && self.approver.is_none_or(|name| approval.answers.iter().any(|answer| answer.approver.name == name))
                 && self.state.is_none_or(|state| approval.state == state)
         };
-        let topology = approvals.topology.latest();
         let all = machine
             .ledger
             .approvals()

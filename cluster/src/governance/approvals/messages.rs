@@ -36,8 +36,13 @@ message! {
     /// What an approver does.
     #[derive(Copy)]
     enum AnswerV1 {
-        /// Approves the action, and optionally sets the approval's remaining lifetime in seconds.
-        Approve(Option<u32>),
+        /// Approves the action. See [`ApprovalChangeV1::Approve`].
+        Approve {
+            /// The approval's remaining lifetime in seconds, if the approver has chosen it.
+            ttl_s: Option<u32>,
+            /// The approval's latest audit leaf when the request arrived.
+            seen_leaf_index: u64,
+        },
         /// Denies the action.
         Deny,
         /// Withdraws an answer.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nethical_analysis::names;
+use nethical_audit_store::body::BodyV1;
 use nethical_env::timeout;
 use nethical_ledger::approval::Approval;
 use nethical_ledger::command::{ApprovalChangeV1, TargetAuthor};
@@ -19,6 +20,7 @@ use nethical_protocol::ids::{DecisionId, GroupId, KeyedId};
 use nethical_protocol::limits::{APPROVALS_PAGE_MAX, PAGE_CONTENT_BYTES_MAX, REASON_BYTES_MAX};
 use nethical_protocol::size::PageBudget;
 
+use crate::audit::reader::entry::read_decision;
 use crate::governance::approvals::messages::{
     AnswerV1, ApprovalsRequestV1, MembershipV1, RequestedChangeV1, ResolveApprovalRequestV1,
 };
@@ -125,10 +127,17 @@ async fn fetch_own(approvals: &Approvals, caller: &Caller, id: DecisionId) -> Re
     let approval = fetch(approvals, id).await?;
     let Some(identity) = caller.owner_identity() else { return Ok(approval) };
     let tenant = approvals.control_cache.view().record_tenant(approval.agent.tenant)?;
-    if approval.owner == Some(tenant.keys.keyed_id("owner", &identity)) {
-        return Ok(approval);
+    if approval.owner != Some(tenant.keys.keyed_id("owner", &identity)) {
+        return Err(leader::approval_not_found(id));
     }
-    Err(leader::approval_not_found(id))
+    // Two keys can have the same name, but be limited to different agents.
+    if !caller.agents.is_empty() {
+        let (_, body) = read_decision(&approvals.reader, id).await?;
+        if !matches!(body, Some(BodyV1::Decision { action, .. }) if caller.may_act_for(&action.agent)) {
+            return Err(leader::approval_not_found(id));
+        }
+    }
+    Ok(approval)
 }
 
 /// Returns an approval with as many details as the caller may see.

@@ -77,8 +77,8 @@ pub async fn approve_action(
 ) -> Result<ApprovalView, Problem> {
     let ApproveRequest { approver, reason, ttl_s, remember } = request;
     review::check_ttl(ttl_s, APPROVAL_TTL_S_MAX)?;
+    let approval = review::fetch(&approvals, id).await?;
     if remember {
-        let approval = review::fetch(&approvals, id).await?;
         let (shown, _) = Box::pin(view::approval_view(&approvals, id, &approval, Detail::Summary)).await;
         if !approval.has_ended() && shown.addresses_to_remember().next().is_none() {
             let detail = format!("approval {id} has no user or no address to remember; approve it without remembering");
@@ -87,7 +87,8 @@ pub async fn approve_action(
     }
 
     let request = ApproveTargetsRequest { approver: approver.clone(), reason: reason.clone(), ttl_s: 0 };
-    let answer = AnswerV1::Approve(u32::try_from(ttl_s).ok().filter(|ttl_s| *ttl_s > 0));
+    let ttl_s = u32::try_from(ttl_s).ok().filter(|ttl_s| *ttl_s > 0);
+    let answer = AnswerV1::Approve { ttl_s, seen_leaf_index: approval.last_leaf_index.unwrap_or(id.leaf_index) };
     let view =
         Box::pin(review::answer(approvals.clone(), caller.clone(), id, answer, AnswerRequest { approver, reason }))
             .await?;
@@ -96,6 +97,9 @@ pub async fn approve_action(
     }
 
     let remembered = Box::pin(approve(&approvals, &caller, id, request, Selection::Addresses)).await.map_err(|problem| {
+        if problem.code == Code::ApprovalConflict {
+            return problem;
+        }
         let detail = format!(
             "action {id} is approved, but its addresses may not have been remembered ({}); check `nethical approval \
              targets`",
@@ -198,7 +202,11 @@ async fn approve(
         named_user,
         targets: TargetsV1 { ids: selected.iter().map(|(digest, _)| *digest).collect(), people: keyed_targets.people },
         decision: RecordPosition { group: id.log.group, leaf_index: id.leaf_index },
-        change: TargetChangeV1::Approve { ttl_s, author: TargetAuthor::from_credential(&caller.credential) },
+        change: TargetChangeV1::Approve {
+            ttl_s,
+            author: TargetAuthor::from_credential(&caller.credential),
+            follows_answer: matches!(selection, Selection::Addresses),
+        },
         approver: tenant.keys.keyed_id("approver", &approver),
         body_commitment: [0; 32],
         encryption: None,

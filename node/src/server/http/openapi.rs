@@ -232,7 +232,10 @@ mod tests {
     fn operations_and_roles_list_their_permissions() {
         let document = parsed();
         assert_eq!(document["paths"]["/v1/decisions"]["post"]["security"], json!([{ "key": ["decide"] }]));
-        assert_eq!(document["components"]["securitySchemes"]["key"]["x-roles"]["auditor"], json!(["read", "review"]));
+        assert_eq!(
+            document["components"]["securitySchemes"]["key"]["x-roles"]["auditor"],
+            json!(["read", "review", "track"])
+        );
     }
 
     #[test]

@@ -150,6 +150,11 @@ impl ChangeTargetsRequestV1 {
         match &entry.results[index].outcome {
             OutcomeV1::TargetsChanged { until_ns } => Ok(*until_ns),
             OutcomeV1::NoEffect if !approves => Ok(0),
+            OutcomeV1::Conflict { .. } => {
+                let detail =
+                    format!("approval {decision} was denied or has been withdrawn, so its targets were not approved");
+                Err(Problem::new(Code::ApprovalConflict, detail))
+            }
             OutcomeV1::SlotElsewhere => Err(wrong_partition_error()),
             OutcomeV1::Stale(_) => Err(Problem::new(Code::NotLeader, "the partition's leader has changed; try again")),
             OutcomeV1::UnknownTenant => Err(Problem::new(Code::NotFound, "the tenant of these targets was deleted")),
