@@ -157,7 +157,9 @@ test("an operator accepts a proposed payee, approves another one, and revokes it
 
   const { decision_id: id } = await pay(plumber, 20);
   await page.goto(`${cluster.url()}/approvals/${id}`);
-  await expect(page.getByLabel("do not ask again for 90 days")).toBeChecked();
+  const remember = page.getByLabel("do not ask again for 90 days");
+  await expect(remember).not.toBeChecked();
+  await remember.check();
   await press(button(page, "Approve"));
   await expect(card(page, "Review")).toContainText("These targets need no further approval");
   expect(await pay(plumber, 30)).toMatchObject({ allowed: true });

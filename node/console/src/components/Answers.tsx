@@ -18,9 +18,9 @@ export function requestedAction({ action }: View): Action | undefined {
   return (action ?? undefined) as Action | undefined;
 }
 
-/** Approves or rejects a request. Only with `remembers` does an approval make its addresses approved targets. */
-export function sendAnswer(id: string, verb: Verb, answer: { approver: string; reason: string }, remembers = false) {
-  const body = verb === "approve" ? { ...answer, once: !remembers } : answer;
+/** Approves or rejects a request. Only with `remember` does an approval make its addresses approved targets. */
+export function sendAnswer(id: string, verb: Verb, answer: { approver: string; reason: string }, remember = false) {
+  const body = verb === "approve" ? { ...answer, remember } : answer;
   return ok(api.POST(`/v1/approvals/{decision_id}/${verb}`, { params: { path: { decision_id: id } }, body }));
 }
 

@@ -87,8 +87,8 @@ export function Approval() {
 
 function Review({ approval, action }: { approval: View; action: Action | undefined }) {
   const [{ name, role }, mayReview, isPending] = [useCaller(), useMay("approve"), approval.state === "pending"];
-  const answer = useChange(([verb, reason, remembers]: [Verb, string, boolean]) =>
-    sendAnswer(approval.id, verb, { approver: name, reason }, remembers),
+  const answer = useChange(([verb, reason, remember]: [Verb, string, boolean]) =>
+    sendAnswer(approval.id, verb, { approver: name, reason }, remember),
   );
   const { targets = [], scope } = approval;
   const addresses = scope?.user ? targets.filter(isAddress) : [];
@@ -146,7 +146,7 @@ function Review({ approval, action }: { approval: View; action: Action | undefin
             onKeyDown={(event) => event.key === "Enter" && event.preventDefault()}
           />
           {scope && addresses.length > 0 && (
-            <Checkbox name="remember" defaultChecked>
+            <Checkbox name="remember">
               If approved, do not ask again for 90 days about <Text>{describeTargets(addresses, scope)}</Text>
             </Checkbox>
           )}
