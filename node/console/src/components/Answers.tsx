@@ -4,6 +4,7 @@ import { useCaller } from "../lib/caller";
 import { count } from "../lib/format";
 import { Badge } from "./Badge";
 import { ChangeButton, Input, type Values } from "./Form";
+import { Harms } from "./Harms";
 import { Notice } from "./Layout";
 import { Failure } from "./Loaded";
 import { Text } from "./Text";
@@ -90,6 +91,7 @@ export function BatchButton({ verb, approvals }: { verb: Verb; approvals: View[]
       <ul className="list batch">
         {approvals.map((approval) => (
           <li key={approval.id}>
+            <Harms summary={approval.summary} />
             <Text>{describe(approval)}</Text> <Caution of={approval} />
           </li>
         ))}

@@ -8,6 +8,7 @@ import { address, type Params } from "../lib/address";
 import { useMay, useTenant } from "../lib/caller";
 import { COST_DECIMALS, count, money, number } from "../lib/format";
 import { Badge } from "./Badge";
+import { Harms } from "./Harms";
 import { Table } from "./Table";
 import { Text } from "./Text";
 import { Time } from "./Time";
@@ -273,7 +274,12 @@ export function EntryTable({
         {
           title: "Action",
           kind: "wide",
-          cell: (row) => <ActionCell href={address(`/decisions/${row.id}`, { tenant })} {...row} />,
+          cell: (row) => (
+            <>
+              <Harms summary={row.summary} />
+              <ActionCell href={address(`/decisions/${row.id}`, { tenant })} {...row} />
+            </>
+          ),
         },
         {
           title: "Reason",

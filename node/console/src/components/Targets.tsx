@@ -7,6 +7,7 @@ import { address } from "../lib/address";
 import { useCaller, useMay, useTenant } from "../lib/caller";
 import { count } from "../lib/format";
 import { ChangeButton, Input, Select, submitted, type Values } from "./Form";
+import { HarmBanner } from "./Harms";
 import { Card, Notice } from "./Layout";
 import { Failure, Incomplete, isComplete, Loaded, More } from "./Loaded";
 import { Table } from "./Table";
@@ -84,7 +85,8 @@ function requestOf(approver: string, values: Values): Schemas["ApproveTargetsReq
   return { approver, reason: values("reason"), ttl_s: Number(values("ttl_s")) };
 }
 
-export function AlwaysAllowButton({ id, targets, scope }: { id: string; targets: Target[]; scope: Scope }) {
+export function AlwaysAllowButton({ approval, scope }: { approval: Schemas["ApprovalView"]; scope: Scope }) {
+  const { id, summary, targets = [] } = approval;
   const { name } = useCaller();
   async function approve(values: Values) {
     const request = { params: { path: { decision_id: id } }, body: requestOf(name, values) };
@@ -92,6 +94,7 @@ export function AlwaysAllowButton({ id, targets, scope }: { id: string; targets:
   }
   return (
     <ChangeButton label="Always allow" title="Always allow" confirm="Approve targets" change={approve}>
+      <HarmBanner summary={summary} />
       <p>
         This will no longer need approval, in any session: <Text>{describeTargets(targets, scope)}</Text>
       </p>

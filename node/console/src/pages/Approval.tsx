@@ -8,6 +8,7 @@ import { requestedAction, sendAnswer, type Verb } from "../components/Answers";
 import { Badge } from "../components/Badge";
 import { AgentLink, EntryTable, rowOf, SessionLink, UserLink } from "../components/Entries";
 import { Input, submitted } from "../components/Form";
+import { HarmBanner } from "../components/Harms";
 import { Card, Facts, Notice, Page } from "../components/Layout";
 import { Failure, Incomplete, isComplete, Loaded, More } from "../components/Loaded";
 import { AlwaysAllowButton, describeTargets, isAddress, Remembered } from "../components/Targets";
@@ -45,6 +46,7 @@ export function Approval() {
       <Loaded from={approval}>
         {(approval) => (
           <>
+            <HarmBanner summary={approval.summary} />
             <div className="aside">
               <div className="stack">
                 {approval.user_message && (
@@ -160,7 +162,7 @@ function Review({ approval, action }: { approval: View; action: Action | undefin
           </div>
         </form>
       )}
-      {mayGrant && scope && <AlwaysAllowButton id={approval.id} targets={targets} scope={scope} />}
+      {mayGrant && scope && <AlwaysAllowButton approval={approval} scope={scope} />}
       {(isPending || !isConflict) && <Failure error={answer.error} />}
     </Card>
   );

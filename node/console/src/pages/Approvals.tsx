@@ -8,6 +8,7 @@ import { readApproval, useApprovals } from "../api/reads";
 import { BatchButton, Caution, requestedAction } from "../components/Answers";
 import { ActionCell, UserLink, withoutPrefix } from "../components/Entries";
 import { Input, Select, submitted, TenantField } from "../components/Form";
+import { Harms } from "../components/Harms";
 import { Card, Empty, Page, Tabs } from "../components/Layout";
 import { Incomplete, isComplete, Loaded } from "../components/Loaded";
 import { TargetsCard } from "../components/Targets";
@@ -197,6 +198,7 @@ function Request({ approval }: { approval: View }) {
   const note = approver ? `reviewed by ${approver}` : withoutPrefix(reasons[0]?.detail ?? "");
   return (
     <div className="request">
+      <Harms summary={summary} />
       <div className="request-action">
         <ActionCell
           href={address(`/approvals/${id}`, { tenant })}

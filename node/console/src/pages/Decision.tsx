@@ -6,6 +6,7 @@ import { actionOf } from "../api/reads";
 import { ActionCard, Reasons, WhyCard } from "../components/Action";
 import { Badge } from "../components/Badge";
 import { AgentLink, costOf, meaningOf, rowOf, SessionLink, titleOf, UserLink, Verdict } from "../components/Entries";
+import { HarmBanner } from "../components/Harms";
 import { Card, Facts, Page } from "../components/Layout";
 import { Loaded } from "../components/Loaded";
 import { Text } from "../components/Text";
@@ -28,6 +29,7 @@ export function Decision() {
       title={entry.data ? titleOf(entry.data) : `Record ${id}`}
       back={{ label: "Decisions", href: address("/decisions", { tenant }) }}
     >
+      <HarmBanner summary={entry.data?.details?.summary} />
       <Loaded from={entry}>
         {(entry) => (
           <div className="aside">

@@ -7,6 +7,7 @@ import { actionOf, readEntries, useEntries, useHolds } from "../api/reads";
 import { Source } from "../components/Action";
 import { toneOf } from "../components/Badge";
 import { costOf, isUserId, Preview, rowOf, UserLink, Verdict, withoutPrefix } from "../components/Entries";
+import { Harms } from "../components/Harms";
 import { Card, Empty, Notice, Page } from "../components/Layout";
 import { Incomplete, isComplete, Loaded, More } from "../components/Loaded";
 import { describe, HoldButtons } from "../components/Stop";
@@ -216,6 +217,7 @@ function Step({ turn: { entry, result, candidates = 0 }, agent, hasManyUsers, se
         {!isRoutine(entry) && <Verdict {...row} />}
         {approval && <Link href={address(`/approvals/${approval.id}`, { tenant: row.tenant })}>View approval</Link>}
       </p>
+      <Harms summary={row.summary} />
       {!isFromUser && <Preview {...row} cost={cost} />}
       {candidates > 1 && <small>This could be the result of any of {candidates} earlier calls.</small>}
       <Details entry={entry} />
