@@ -33,7 +33,7 @@ export function describeTargets(targets: Target[], { agent, user, is_user_unveri
   const describeOne = (target: Target) =>
     isAddress(target)
       ? `${target.object} in ${target.usage}`
-      : `${target.object} (${target.danger.replaceAll("_", " ")}${target.is_exact_call ? "; this exact call only" : ""})`;
+      : `${target.object} (${target.danger.replaceAll("_", " ")})`;
   const unnamed = workspace ? "" : " and its unnamed users with the same context";
   const owner = user ? ` and ${is_user_unverified ? "unverified user" : "user"} ${user}` : unnamed;
   return `${targets.map(describeOne).join(", ")} for agent ${agent}${owner}${workspace ? ` in ${workspace}` : ""}`;
@@ -43,12 +43,24 @@ function describe({ target, scope, body_state }: Row): string {
   return target && scope ? describeTargets([target], scope) : `(the audit record is ${body_state})`;
 }
 
+/** Lists what may differ between the approved call and the later calls that the targets cover. */
+export function MayVary({ targets }: { targets: Target[] }) {
+  const phrases = [...new Set(targets.flatMap((target) => target.may_vary ?? []))];
+  if (phrases.length === 0) return <span className="may-vary">Only this exact call.</span>;
+  return (
+    <span className="may-vary">
+      <strong>May vary:</strong> <Text>{phrases.join("; ")}</Text>.
+    </span>
+  );
+}
+
 function TargetList({ rows, errors }: { rows: Row[]; errors?: Map<string, Error> }) {
   return (
     <ul className="list batch">
       {rows.map((row) => (
         <li key={row.id}>
           <Text>{describe(row)}</Text>
+          {row.target && <MayVary targets={[row.target]} />}
           <Failure error={errors?.get(row.id)} />
         </li>
       ))}
@@ -65,6 +77,7 @@ export function Remembered({ rows }: { rows: Row[] }) {
         {rows.map((row) => (
           <li key={row.id}>
             <Text>{describe(row)}</Text>, expires <Relative at={row.expires_at_ns} />
+            {row.target && <MayVary targets={[row.target]} />}
           </li>
         ))}
       </ul>
@@ -95,9 +108,15 @@ export function AlwaysAllowButton({ approval, scope }: { approval: Schemas["Appr
   return (
     <ChangeButton label="Always allow" title="Always allow" confirm="Approve targets" change={approve}>
       <HarmBanner summary={summary} />
-      <p>
-        This will no longer need approval, in any session: <Text>{describeTargets(targets, scope)}</Text>
-      </p>
+      <p>These targets will no longer need approval, in any session.</p>
+      <ul className="list">
+        {targets.map((target, at) => (
+          <li key={at}>
+            <Text>{describeTargets([target], scope)}</Text>
+            <MayVary targets={[target]} />
+          </li>
+        ))}
+      </ul>
       <LifetimeAndReason />
     </ChangeButton>
   );
@@ -210,9 +229,12 @@ function Targets({ filter }: { filter: Filter }) {
                   title: "Target",
                   kind: "wide",
                   cell: (row) => (
-                    <Link href={address(`/decisions/${row.decision}`, { tenant })}>
-                      <Text>{describe(row)}</Text>
-                    </Link>
+                    <>
+                      <Link href={address(`/decisions/${row.decision}`, { tenant })}>
+                        <Text>{describe(row)}</Text>
+                      </Link>
+                      {row.target && <MayVary targets={[row.target]} />}
+                    </>
                   ),
                 },
                 !tenant && { title: "Tenant", cell: (row) => <Text>{row.tenant}</Text> },

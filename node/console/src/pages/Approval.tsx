@@ -11,7 +11,7 @@ import { Input, submitted } from "../components/Form";
 import { HarmBanner } from "../components/Harms";
 import { Card, Facts, Notice, Page } from "../components/Layout";
 import { Failure, Incomplete, isComplete, Loaded, More } from "../components/Loaded";
-import { AlwaysAllowButton, describeTargets, isAddress, Remembered } from "../components/Targets";
+import { AlwaysAllowButton, describeTargets, isAddress, MayVary, Remembered } from "../components/Targets";
 import { Folded, Text } from "../components/Text";
 import { Relative, Time } from "../components/Time";
 import { address } from "../lib/address";
@@ -150,6 +150,7 @@ function Review({ approval, action }: { approval: View; action: Action | undefin
           {scope && addresses.length > 0 && (
             <Checkbox name="remember">
               If approved, do not ask again for 90 days about <Text>{describeTargets(addresses, scope)}</Text>
+              <MayVary targets={addresses} />
             </Checkbox>
           )}
           <div className="answers">
