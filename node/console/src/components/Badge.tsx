@@ -3,16 +3,27 @@
 export type Tone = "good" | "note" | "warn" | "bad" | "plain";
 
 const TONES: Record<Tone, string[]> = {
-  good: ["allow", "active", "approved", "used", "ready", "healthy", "erased", "committed", "low"],
-  note: ["restrict", "restricted", "revealed"],
-  warn: ["escalate", "pending", "degraded", "erasing", "high", "draining", "leaving", "observe"],
-  bad: ["block", "terminate", "quarantined", "terminated", "denied", "unreachable", "elevated", "unavailable"],
+  good: ["allow", "active", "approved", "used", "confirmed", "ready", "healthy", "erased", "committed", "low"],
+  note: ["restrict", "restricted", "revealed", "withdrawn"],
+  warn: ["escalate", "pending", "partly-approved", "degraded", "erasing", "high", "draining", "leaving", "observe"],
+  bad: [
+    "block",
+    "terminate",
+    "quarantined",
+    "terminated",
+    "denied",
+    "declined",
+    "unreachable",
+    "elevated",
+    "unavailable",
+  ],
   plain: [],
 };
 
 /** The console's names for states that the API names differently. */
 const LABELS = new Map([
   ["denied", "rejected"],
+  ["partly-approved", "partly approved"],
   ["quarantined", "on hold"],
 ]);
 

@@ -26,7 +26,10 @@ const OUTCOMES: Record<Schemas["ApprovalState"], string> = {
   used: "The agent has used the approval.",
   denied: "The action is blocked until this request expires, and the agent is told the reason.",
   expired: "This request has expired. The agent must submit the action again.",
-  closed: "Closed. The agent's user responded directly, or the targets of the action were approved or revoked.",
+  cancelled: "The requester cancelled this request.",
+  closed: "This request was closed, because its targets were approved or revoked, or its records were erased.",
+  confirmed: "The user confirmed the action at the agent's own prompt.",
+  declined: "The user declined the action at the agent's own prompt.",
 };
 
 export function Approval() {

@@ -26,7 +26,10 @@ const STATES: [Schemas["ApprovalState"], string][] = [
   ["used", "Used"],
   ["denied", "Rejected"],
   ["expired", "Expired"],
+  ["cancelled", "Cancelled"],
   ["closed", "Closed"],
+  ["confirmed", "Confirmed"],
+  ["declined", "Declined"],
 ];
 
 /** The page sizes. A page is also the largest batch. */
