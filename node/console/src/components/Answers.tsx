@@ -26,7 +26,15 @@ export function sendAnswer(id: string, verb: Verb, answer: { approver: string; r
 }
 
 /** Marks a request that should not be approved from its summary alone. */
-export function Caution({ of: { source, summary } }: { of: View }) {
+export function Caution({ of }: { of: View }) {
+  return (
+    <>
+      {of.previous && <Badge tone="warn">call changed</Badge>} <ContentCaution of={of} />
+    </>
+  );
+}
+
+function ContentCaution({ of: { source, summary } }: { of: View }) {
   if (source) return <Badge tone="bad">possible prompt injection</Badge>;
   const isPartial = !summary || summary.incomplete || !!summary.targets_omitted || !!summary.amounts_omitted;
   return (isPartial || JSON.stringify(summary).includes("[SECRET")) && <Badge tone="warn">incomplete summary</Badge>;

@@ -11,6 +11,7 @@ import { Input, submitted } from "../components/Form";
 import { HarmBanner } from "../components/Harms";
 import { Card, Facts, Notice, Page } from "../components/Layout";
 import { Failure, Incomplete, isComplete, Loaded, More } from "../components/Loaded";
+import { Table } from "../components/Table";
 import { AlwaysAllowButton, describeTargets, isAddress, MayVary, Remembered } from "../components/Targets";
 import { Folded, Text } from "../components/Text";
 import { Relative, Time } from "../components/Time";
@@ -52,6 +53,7 @@ export function Approval() {
             <HarmBanner summary={approval.summary} />
             <div className="aside">
               <div className="stack">
+                {approval.previous && <Changes previous={approval.previous} changes={approval.changes} />}
                 {approval.user_message && (
                   <Card
                     title="User's request"
@@ -87,6 +89,44 @@ export function Approval() {
         <Link href={`/decisions/${id}`}>View this decision in the audit trail</Link>
       )}
     </Page>
+  );
+}
+
+/** Shows how the call differs from the call of the earlier request `previous`. */
+function Changes({ previous, changes = [] }: { previous: string; changes: View["changes"] }) {
+  const tenant = useTenantFilter();
+  const value = (json: string | null | undefined) =>
+    json ? (
+      <code>
+        <Folded>{json}</Folded>
+      </code>
+    ) : (
+      <span className="muted">(absent)</span>
+    );
+  return (
+    <Card title="What changed">
+      <Notice tone="warn">
+        <strong>The call changed after it was first submitted.</strong> Answers to{" "}
+        <Link href={address(`/approvals/${previous}`, { tenant })}>the earlier request</Link> do not apply to it.
+      </Notice>
+      {changes.length === 0 ? (
+        <p>
+          No changed field can be shown. A script, a file or an earlier result changed, or the earlier request cannot be
+          read.
+        </p>
+      ) : (
+        <Table
+          rows={changes.map((change, at) => ({ ...change, at }))}
+          rowKey={({ at }) => at}
+          empty=""
+          columns={[
+            { title: "Field", kind: "wide", cell: ({ field }) => <Folded>{field}</Folded> },
+            { title: "Before", cell: ({ before }) => value(before) },
+            { title: "Now", cell: ({ after }) => value(after) },
+          ]}
+        />
+      )}
+    </Card>
   );
 }
 
