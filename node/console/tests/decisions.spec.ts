@@ -26,21 +26,28 @@ test("an approver can tell two transfers apart, however long their arguments are
   await expect(action).toContainText("the end");
 });
 
-for (const answer of ["Reject", "Approve"]) {
-  test(`selecting ${answer} after another person approved says who answered and when`, async ({ cluster, page }) => {
-    const tenant = `late-${answer.toLowerCase()}`;
+for (const { first, verb, outcome } of [
+  { first: "Approved", verb: "approve", outcome: /not recorded, because this request was already answered/ },
+  { first: "Rejected", verb: "deny", outcome: /denied.*About this error/ },
+]) {
+  test(`approving a request that was just ${first.toLowerCase()} says who answered and when`, async ({
+    cluster,
+    page,
+  }) => {
+    const tenant = `late-${verb}`;
     const { decision_id: id } = await (await cluster.tenant(tenant)).act("payer", "wire");
-    const first = await cluster.key("first", "operator", tenant);
+    const other = await cluster.key("first", "operator", tenant);
     await logIn(page, `${cluster.url()}/approvals/${id}`, await cluster.key("second", "operator", tenant));
 
     // The other person answers while this answer is in flight.
     await page.route(`**/v1/approvals/${id}/*`, async (route) => {
-      await cluster.call(`/v1/approvals/${id}/approve`, { approver: "first" }, first);
+      await cluster.call(`/v1/approvals/${id}/${verb}`, { approver: "first" }, other);
       await route.continue();
     });
-    await press(button(page, answer));
+    await press(button(page, "Approve"));
     const review = card(page, "Review");
-    await expect(review.getByRole("status")).toContainText(/not recorded.*Approved by first at .*GMT\+9/);
+    await expect(review).toContainText(outcome);
+    await expect(review.getByRole("listitem")).toHaveText([new RegExp(`${first} by first at .*GMT\\+9`)]);
     await expect(review.locator(".notice.good")).toHaveCount(0);
   });
 }

@@ -25,6 +25,17 @@ export function sendAnswer(id: string, verb: Verb, answer: { approver: string; r
   return ok(api.POST(`/v1/approvals/{decision_id}/${verb}`, { params: { path: { decision_id: id } }, body }));
 }
 
+/** Says whose approval a pending request still needs, such as "Needs approval from 1 more person in finance." */
+export function stillNeeded({ waiting_for = [], decided_in }: View): string {
+  const more = decided_in ? "more " : "";
+  const needs = waiting_for.map(({ count, groups }) => {
+    const people = `${count} ${more}${count === 1 ? "person" : "people"}`;
+    return groups.length > 0 ? `${people} in ${groups.join(" or ")}` : people;
+  });
+  // One person counts for every rule that they satisfy, so equal needs do not add up.
+  return needs.length > 0 ? `Needs approval from ${[...new Set(needs)].join(", and from ")}.` : "";
+}
+
 /** Marks a request that should not be approved from its summary alone. */
 export function Caution({ of }: { of: View }) {
   return (
@@ -52,12 +63,17 @@ export function BatchButton({ verb, approvals }: { verb: Verb; approvals: View[]
 
   async function answerAll(values: Values) {
     const errors = new Map<string, Error>();
+    const pending = new Map<string, View>();
     const remaining = approvals.values();
     async function work() {
       for (const { id } of remaining) {
         try {
-          const { replayed, approver } = await sendAnswer(id, verb, { approver: name, reason: values("reason") });
-          if (replayed) errors.set(id, new Error(`Already ${done.toLowerCase()}${approver ? ` by ${approver}` : ""}`));
+          const answered = await sendAnswer(id, verb, { approver: name, reason: values("reason") });
+          const by = answered.approver ? ` by ${answered.approver}` : "";
+          if (answered.state === "pending") pending.set(id, answered);
+          else if (answered.replayed) errors.set(id, new Error(`Already ${done.toLowerCase()}${by}`));
+          else if (verb === "approve" && answered.state === "denied")
+            errors.set(id, new Error("Another person's rejection stands"));
         } catch (error) {
           errors.set(id, error as Error);
         }
@@ -65,23 +81,32 @@ export function BatchButton({ verb, approvals }: { verb: Verb; approvals: View[]
     }
     await Promise.all(Array.from({ length: CONCURRENCY }, work));
 
+    const unfinished = approvals.filter(({ id }) => errors.has(id) || pending.has(id));
     return (
       <>
-        <Notice tone={errors.size > 0 ? "warn" : "good"}>
-          {done} {approvals.length - errors.size} of {count(approvals.length, "request")}.
+        <Notice tone={unfinished.length > 0 ? "warn" : "good"}>
+          {done} {approvals.length - unfinished.length} of {count(approvals.length, "request")}.
+          {pending.size > 0 &&
+            ` Your approval is recorded for ${count(pending.size, "request")} that other people must also approve.`}
         </Notice>
-        {errors.size > 0 && (
-          <ul className="list batch" aria-label="Failures">
-            {approvals
-              .filter(({ id }) => errors.has(id))
-              .map((approval) => (
+        {unfinished.length > 0 && (
+          <ul className="list batch" aria-label={`Not ${done.toLowerCase()}`}>
+            {unfinished.map((approval) => {
+              const answered = pending.get(approval.id);
+              return (
                 <li key={approval.id}>
                   <a href={`/approvals/${approval.id}`} target="_blank" rel="noreferrer">
                     <Text>{describe(approval)}</Text>
                   </a>
+                  {answered && (
+                    <p>
+                      Still pending. <Text>{stillNeeded(answered)}</Text>
+                    </p>
+                  )}
                   <Failure error={errors.get(approval.id)} />
                 </li>
-              ))}
+              );
+            })}
           </ul>
         )}
       </>

@@ -1,10 +1,10 @@
 // The page for one approval. It shows the requested action and the actions before it, and lets the user approve or
 // reject the request. Notifications link to this page.
 import { Link, useParams } from "wouter";
-import { ApiError, type Schemas, useChange, useRead } from "../api/client";
+import { type Schemas, useChange, useRead } from "../api/client";
 import { type Action, readApproval, useEntries } from "../api/reads";
 import { ActionCard, ActionSummary, Reasons, WhyCard } from "../components/Action";
-import { requestedAction, sendAnswer, type Verb } from "../components/Answers";
+import { requestedAction, sendAnswer, stillNeeded, type Verb } from "../components/Answers";
 import { Badge } from "../components/Badge";
 import { AgentLink, EntryTable, rowOf, SessionLink, UserLink } from "../components/Entries";
 import { Input, submitted } from "../components/Form";
@@ -21,8 +21,7 @@ import { Checkbox } from "./settings/shared";
 
 type View = Schemas["ApprovalView"];
 
-const OUTCOMES: Record<Schemas["ApprovalState"], string> = {
-  pending: "",
+const OUTCOMES: Record<Exclude<Schemas["ApprovalState"], "pending">, string> = {
   approved: "The agent can now run this exact action once.",
   used: "The agent has used the approval.",
   denied: "The action is blocked until this request expires, and the agent is told the reason.",
@@ -138,9 +137,10 @@ function Review({ approval, action }: { approval: View; action: Action | undefin
   const { targets = [], scope } = approval;
   const addresses = scope?.user ? targets.filter(isAddress) : [];
   const mayGrant = useMay("grant");
-  const isConflict = answer.error instanceof ApiError && answer.error.problem.code === "approval-conflict";
-  const isLate = isConflict || !!answer.data?.replayed;
-  const isOwnApproval = answer.isSuccess && !isLate && ["approved", "used"].includes(approval.state);
+  const { answers = [] } = approval;
+  const hasAnswered = answers.some(({ approver }) => approver === name);
+  // The response to this user's answer is out of date once any answer is added or withdrawn.
+  const result = answer.data?.decided_in === approval.decided_in ? answer.data : undefined;
   return (
     <Card title="Review" actions={<Badge>{approval.state}</Badge>}>
       <Facts>
@@ -150,23 +150,18 @@ function Review({ approval, action }: { approval: View; action: Action | undefin
           ["Session", action?.session && <SessionLink {...action} />],
           ["Requested", <Time key="requested" at={approval.opened_at_ns} />],
           ["Expires", isPending && <Relative at={approval.expires_at_ns} />],
-          ["Reason", approval.reason && <Text>{approval.reason}</Text>],
         ]}
       </Facts>
       {approval.summary && <ActionSummary summary={approval.summary} />}
-      {!isPending && (
-        <Notice tone={isLate ? "warn" : isOwnApproval ? "good" : "plain"}>
-          {isLate && <strong>Your answer was not recorded, because this request was already answered. </strong>}
-          <Answer approval={approval} /> {OUTCOMES[approval.state]}
-        </Notice>
-      )}
-      {answer.data?.remembered && <Remembered rows={answer.data.remembered} />}
+      <Answers answers={answers} />
+      <Status approval={approval} result={result} />
+      {result?.remembered && <Remembered rows={result.remembered} />}
       {isPending && !mayReview && (
         <Notice tone="plain">
           Your role ({role.replace("_", " ")}) cannot approve or reject requests. Ask an approver or an operator.
         </Notice>
       )}
-      {isPending && mayReview && (
+      {isPending && mayReview && !hasAnswered && (
         <form
           className="stack"
           onSubmit={submitted(
@@ -207,27 +202,63 @@ function Review({ approval, action }: { approval: View; action: Action | undefin
         </form>
       )}
       {mayGrant && scope && <AlwaysAllowButton approval={approval} scope={scope} />}
-      {(isPending || !isConflict) && <Failure error={answer.error} />}
+      <Failure error={answer.error} />
     </Card>
   );
 }
 
-/** Says who approved or rejected the request, and when. */
-function Answer({ approval: { state, approver, decided_at_ns } }: { approval: View }) {
-  if (!["approved", "used", "denied"].includes(state)) return approver && <Text>{`Reviewed by ${approver}.`}</Text>;
+/** Lists who approved or rejected the request, when and why. Withdrawn answers are only in the audit trail. */
+function Answers({ answers }: { answers: NonNullable<View["answers"]> }) {
+  if (answers.length === 0) return null;
   return (
-    <>
-      {state === "denied" ? "Rejected" : "Approved"}
-      {approver && <Text>{` by ${approver}`}</Text>}
-      {decided_at_ns && (
-        <>
-          {" "}
-          at <Time at={decided_at_ns} />
-        </>
-      )}
-      .
-    </>
+    <ul className="list standing" aria-label="Answers">
+      {answers.map(({ record, approves, approver, at_ns, reason }) => (
+        <li key={record} className={`reason ${approves ? "good" : "bad"}`}>
+          <p>
+            <strong>
+              {approves ? "Approved" : "Rejected"}
+              {approver && <Text>{` by ${approver}`}</Text>}
+            </strong>
+            {at_ns && (
+              <>
+                {" "}
+                at <Time at={at_ns} />
+              </>
+            )}
+          </p>
+          {reason && (
+            <q>
+              <Text>{reason}</Text>
+            </q>
+          )}
+        </li>
+      ))}
+    </ul>
   );
+}
+
+/** Says what the request's state means. `result` is the response to the answer that the user has just sent. */
+function Status({ approval, result }: { approval: View; result: View | undefined }) {
+  const { state } = approval;
+  if (state === "pending") {
+    const needed = stillNeeded(approval);
+    if (!needed && !result) return null;
+    return (
+      <Notice tone="note">
+        {result && <strong>Your approval is recorded, but the request is still pending. </strong>}
+        <Text>{needed}</Text>
+      </Notice>
+    );
+  }
+
+  if (result?.replayed) {
+    return (
+      <Notice tone="warn">
+        <strong>Your answer was not recorded, because this request was already answered.</strong> {OUTCOMES[state]}
+      </Notice>
+    );
+  }
+  return <Notice tone={result && ["approved", "used"].includes(state) ? "good" : "plain"}>{OUTCOMES[state]}</Notice>;
 }
 
 function EarlierActions({ approval, action: { tenant, agent, session, user } }: { approval: View; action: Action }) {

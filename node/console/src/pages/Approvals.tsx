@@ -5,7 +5,7 @@ import { useEffect, useRef, useState } from "react";
 import { Link, useLocation, useSearchParams } from "wouter";
 import type { Schemas } from "../api/client";
 import { readApproval, useApprovals } from "../api/reads";
-import { BatchButton, Caution, requestedAction } from "../components/Answers";
+import { BatchButton, Caution, requestedAction, stillNeeded } from "../components/Answers";
 import { ActionCell, UserLink, withoutPrefix } from "../components/Entries";
 import { Input, Select, submitted, TenantField } from "../components/Form";
 import { Harms } from "../components/Harms";
@@ -199,6 +199,7 @@ function Request({ approval }: { approval: View }) {
   const action = requestedAction(approval);
   const origin = [!tenant && approval.tenant, approval.agent].filter(Boolean).join(" / ");
   const note = approver ? `reviewed by ${approver}` : withoutPrefix(reasons[0]?.detail ?? "");
+  const needed = stillNeeded(approval);
   return (
     <div className="request">
       <Harms summary={summary} />
@@ -224,6 +225,11 @@ function Request({ approval }: { approval: View }) {
         {state === "pending" && "expires "}
         <Relative at={state === "pending" ? approval.expires_at_ns : approval.opened_at_ns} />
       </small>
+      {needed && (
+        <small className="request-needs">
+          <Text>{needed}</Text>
+        </small>
+      )}
     </div>
   );
 }
