@@ -79,6 +79,7 @@ test.describe("on a wide screen", () => {
     const changes = [
       ["POST", `/v1/approvals/${id}/approve`],
       ["POST", `/v1/approvals/${id}/deny`],
+      ["POST", `/v1/approvals/${id}/withdraw`],
       ["POST", "/v1/holds"],
       ["DELETE", "/v1/holds"],
       ["POST", "/v1/agents/mill/held/release"],

@@ -1,16 +1,19 @@
+import type { ReactNode } from "react";
 import { api, ok, type Schemas } from "../api/client";
 import type { Action } from "../api/reads";
 import { useCaller } from "../lib/caller";
 import { count } from "../lib/format";
 import { Badge } from "./Badge";
 import { ChangeButton, Input, type Values } from "./Form";
-import { Harms } from "./Harms";
+import { HarmBanner, Harms } from "./Harms";
 import { Notice } from "./Layout";
 import { Failure } from "./Loaded";
 import { Text } from "./Text";
 
 type View = Schemas["ApprovalView"];
 export type Verb = "approve" | "deny";
+
+const LABELS = { approve: "Approve", deny: "Reject", withdraw: "Withdraw" };
 
 /** Maximum number of answers in flight. Browsers open six connections to a host, and polling needs some of them. */
 const CONCURRENCY = 4;
@@ -19,8 +22,13 @@ export function requestedAction({ action }: View): Action | undefined {
   return (action ?? undefined) as Action | undefined;
 }
 
-/** Approves or rejects a request. Only with `remember` does an approval make its addresses approved targets. */
-export function sendAnswer(id: string, verb: Verb, answer: { approver: string; reason: string }, remember = false) {
+/** Gives or withdraws an answer. Only with `remember` does an approval make its addresses approved targets. */
+export function sendAnswer(
+  id: string,
+  verb: Verb | "withdraw",
+  answer: { approver: string; reason: string },
+  remember = false,
+) {
   const body = verb === "approve" ? { ...answer, remember } : answer;
   return ok(api.POST(`/v1/approvals/{decision_id}/${verb}`, { params: { path: { decision_id: id } }, body }));
 }
@@ -58,7 +66,7 @@ function describe({ summary, user }: View): string {
 /** Answers the approvals that were selected when the dialog opened. A failure does not stop the other answers. */
 export function BatchButton({ verb, approvals }: { verb: Verb; approvals: View[] }) {
   const { name } = useCaller();
-  const label = verb === "approve" ? "Approve" : "Reject";
+  const label = LABELS[verb];
   const done = verb === "approve" ? "Approved" : "Rejected";
 
   async function answerAll(values: Values) {
@@ -129,13 +137,111 @@ export function BatchButton({ verb, approvals }: { verb: Verb; approvals: View[]
           </li>
         ))}
       </ul>
-      <Input
-        label="Reason (optional)"
-        name="reason"
-        maxLength={256}
-        onKeyDown={(event) => event.key === "Enter" && event.preventDefault()}
+      <ReasonInput
         hint={`Recorded with each answer, under your name.${verb === "approve" ? " No address is remembered." : ""}`}
       />
     </ChangeButton>
+  );
+}
+
+/** The field for the reason of an answer. Pressing Enter in it does not send the answer. */
+export function ReasonInput({ hint }: { hint: ReactNode }) {
+  return (
+    <Input
+      label="Reason (optional)"
+      name="reason"
+      maxLength={256}
+      hint={hint}
+      onKeyDown={(event) => event.key === "Enter" && event.preventDefault()}
+    />
+  );
+}
+
+interface Correction {
+  verb: Verb | "withdraw";
+  label: string;
+  /** What the correction does, for the confirmation dialog. */
+  effect: string;
+}
+
+/** Returns the ways in which the approver `name` can withdraw or change the unused answers to a request. */
+function correctionsOf({ state, answers = [] }: View, name: string): Correction[] {
+  if (!["pending", "approved", "denied"].includes(state)) return [];
+  const own = answers.find(({ approver }) => approver === name);
+
+  if (own && !own.approves) {
+    return [
+      {
+        verb: "withdraw",
+        label: "Withdraw rejection",
+        effect: "The request will be pending again, unless another person also rejected it.",
+      },
+      {
+        verb: "approve",
+        label: "Approve instead",
+        effect: "Your approval replaces your rejection. No address is remembered.",
+      },
+    ];
+  }
+
+  const approvals = answers.filter(({ approves }) => approves);
+  if (approvals.length === 0) return [];
+  const approvers = approvals.map(({ approver }) => approver ?? "(unreadable)").join(" and ");
+  const subject = own ? "your approval" : `the approval by ${approvers}`;
+  const withdraw: Correction = {
+    verb: "withdraw",
+    label: own || approvals.length === 1 ? "Withdraw approval" : "Withdraw approvals",
+    effect: `This withdraws ${subject}, and revokes any addresses that it remembered. The request will be pending.`,
+  };
+  // An approver who has not answered a pending request has the usual Reject button.
+  if (state === "pending" && !own) return [withdraw];
+  const effect = "This blocks the action, discards all approvals, and revokes any addresses that they remembered.";
+  return [withdraw, { verb: "deny", label: "Reject instead", effect }];
+}
+
+/**
+ * The buttons that withdraw or change an unused answer. Each asks for confirmation, because it appears where the user
+ * has just clicked, and a double click must not reverse an answer. `onCorrected` is called after a successful change.
+ */
+export function CorrectionButtons({ approval, onCorrected }: { approval: View; onCorrected: () => void }) {
+  const { name } = useCaller();
+  const corrections = correctionsOf(approval, name);
+  if (corrections.length === 0) return null;
+
+  async function correct(verb: Correction["verb"], values: Values) {
+    const answered = await sendAnswer(approval.id, verb, { approver: name, reason: values("reason") });
+    onCorrected();
+    return (
+      <Notice tone={answered.replayed ? "warn" : "plain"}>
+        {answered.replayed && "Nothing changed. "}
+        The request is <Badge>{answered.state}</Badge> <Text>{stillNeeded(answered)}</Text>
+      </Notice>
+    );
+  }
+
+  return (
+    <div className="row corrections">
+      {corrections.map(({ verb, label, effect }) => (
+        <ChangeButton
+          key={verb}
+          label={label}
+          title={label}
+          confirm={`${LABELS[verb]} now`}
+          change={(values) => correct(verb, values)}
+        >
+          <HarmBanner summary={approval.summary} />
+          <p>
+            <strong>
+              <Text>{describe(approval)}</Text>
+            </strong>{" "}
+            <Caution of={approval} />
+          </p>
+          <p>
+            <Text>{effect}</Text>
+          </p>
+          <ReasonInput hint="Recorded under your name." />
+        </ChangeButton>
+      ))}
+    </div>
   );
 }

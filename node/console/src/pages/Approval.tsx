@@ -1,13 +1,20 @@
 // The page for one approval. It shows the requested action and the actions before it, and lets the user approve or
-// reject the request. Notifications link to this page.
+// reject the request, or correct an answer. Notifications link to this page.
 import { Link, useParams } from "wouter";
 import { type Schemas, useChange, useRead } from "../api/client";
 import { type Action, readApproval, useEntries } from "../api/reads";
 import { ActionCard, ActionSummary, Reasons, WhyCard } from "../components/Action";
-import { requestedAction, sendAnswer, stillNeeded, type Verb } from "../components/Answers";
+import {
+  CorrectionButtons,
+  ReasonInput,
+  requestedAction,
+  sendAnswer,
+  stillNeeded,
+  type Verb,
+} from "../components/Answers";
 import { Badge } from "../components/Badge";
 import { AgentLink, EntryTable, rowOf, SessionLink, UserLink } from "../components/Entries";
-import { Input, submitted } from "../components/Form";
+import { submitted } from "../components/Form";
 import { HarmBanner } from "../components/Harms";
 import { Card, Facts, Notice, Page } from "../components/Layout";
 import { Failure, Incomplete, isComplete, Loaded, More } from "../components/Loaded";
@@ -174,16 +181,12 @@ function Review({ approval, action }: { approval: View; action: Action | undefin
               ]),
           )}
         >
-          <Input
-            label="Reason (optional)"
-            name="reason"
-            maxLength={256}
+          <ReasonInput
             hint={
               <>
                 Recorded under your name, <Text>{name}</Text>. An approval allows this exact action once.
               </>
             }
-            onKeyDown={(event) => event.key === "Enter" && event.preventDefault()}
           />
           {scope && addresses.length > 0 && (
             <Checkbox name="remember">
@@ -201,6 +204,7 @@ function Review({ approval, action }: { approval: View; action: Action | undefin
           </div>
         </form>
       )}
+      {mayReview && <CorrectionButtons approval={approval} onCorrected={answer.reset} />}
       {mayGrant && scope && <AlwaysAllowButton approval={approval} scope={scope} />}
       <Failure error={answer.error} />
     </Card>
