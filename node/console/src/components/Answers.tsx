@@ -129,7 +129,7 @@ export function BatchButton({ verb, approvals }: { verb: Verb; approvals: View[]
       confirm={`${label} now`}
       change={answerAll}
     >
-      <ul className="list batch">
+      <ul className="list batch" tabIndex={0}>
         {approvals.map((approval) => (
           <li key={approval.id}>
             <Harms summary={approval.summary} />
