@@ -168,3 +168,123 @@ test("an operator accepts a proposed payee, approves another one, and revokes it
   await change(plumber, "Revoke");
   expect(await pay(plumber, 40)).toMatchObject({ verdict: "escalate" });
 });
+
+const TWO_APPROVERS = `
+@id("refunds-need-two") @verdict("escalate") @min_approvers("2") @reason("two people confirm every refund")
+forbid (principal, action, resource == Tool::"refund");
+`;
+
+test("two people approve one refund, a third withdraws another approval, and the application sees both", async ({
+  cluster,
+  page,
+}) => {
+  const shop = await cluster.tenant("outfitter", TWO_APPROVERS);
+  const refund = (approval?: string) =>
+    shop.act("support", "refund", { order: "A-17", amount: 480, currency: "EUR" }, { options: { approval } });
+  const wire = (approval?: string) => shop.act("support", "wire", { amount: 900 }, { options: { approval } });
+  const { decision_id: refundId } = await refund();
+  const { decision_id: wireId } = await wire();
+  const review = card(page, "Review");
+  const dialog = page.getByRole("dialog");
+  async function openAs(name: string, path: string) {
+    await page.context().clearCookies();
+    await logIn(page, cluster.url() + path, await cluster.key(name, "approver", "outfitter"));
+  }
+
+  await test.step("the first approval leaves the refund pending", async () => {
+    await openAs("ann", `/approvals/${refundId}`);
+    await expect(review).toContainText("Needs approval from 2 people.");
+    await press(button(review, "Approve"));
+    await expect(review.getByRole("status")).toContainText("still pending. Needs approval from 1 more person.");
+    await expect(button(review, "Approve")).toBeHidden();
+    expect(await shop.approval(refundId)).toMatchObject({ state: "pending", waiting_for: [{ count: 1 }] });
+    expect(await refund(refundId)).toMatchObject({ verdict: "escalate", approval: { id: refundId } });
+  });
+
+  await test.step("the second approval completes it", async () => {
+    await openAs("bob", `/approvals/${refundId}`);
+    await press(button(review, "Approve"));
+    await expect(review.getByRole("listitem")).toHaveText([/^Approved by ann/, /^Approved by bob/]);
+    await expect(review).toContainText("The agent can now run this exact action once.");
+  });
+
+  await test.step("a third person approves the wire, and withdraws that approval", async () => {
+    await openAs("cat", `/approvals/${wireId}`);
+    await press(button(review, "Approve"));
+    await press(button(review, "Withdraw approval"));
+    expect(await shop.approval(wireId)).toMatchObject({ state: "approved" });
+    await press(button(dialog, "Withdraw now"));
+    await expect(dialog).toContainText("The request is pending");
+    await press(button(dialog, "Done"));
+    await expect(button(review, "Approve")).toBeVisible();
+    await expect(review.getByRole("listitem")).toHaveCount(0);
+  });
+
+  await test.step("the application may run the refund, but not the wire", async () => {
+    expect(await shop.approval(wireId)).toMatchObject({ state: "pending" });
+    expect(await wire(wireId)).toMatchObject({ verdict: "escalate", approval: { id: wireId } });
+    expect(await shop.approval(refundId)).toMatchObject({ state: "approved" });
+
+    // The refund runs while the dialog is open, so this withdrawal comes too late.
+    await page.goto(`${cluster.url()}/approvals/${refundId}`);
+    await press(button(review, "Withdraw approvals"));
+    expect(await refund(refundId)).toMatchObject({ allowed: true });
+    await press(button(dialog, "Withdraw now"));
+    await expect(dialog.getByRole("alert")).toContainText("used");
+    expect(await shop.approval(refundId)).toMatchObject({ state: "used" });
+  });
+});
+
+test("a batch reports a request that is still pending, and a changed call shows what changed", async ({
+  cluster,
+  page,
+}) => {
+  const { act } = await cluster.tenant("grocer", TWO_APPROVERS);
+  await act("support", "refund", { amount: 30 });
+  const { decision_id: approval } = await act("support", "wire", { amount: 90 });
+  await logIn(page, `${cluster.url()}/approvals`, await cluster.key("gil", "approver", "grocer"));
+  const dialog = page.getByRole("dialog");
+
+  await page.getByLabel("Select page").check();
+  await press(button(page, "Approve 2"));
+  await press(button(dialog, "Approve now"));
+  await expect(dialog).toContainText("Approved 1 of 2 requests.");
+  await expect(dialog.getByRole("listitem")).toHaveText([/refund.*Still pending\. Needs approval from 1 more person/]);
+  await press(button(dialog, "Done"));
+
+  await act("support", "wire", { amount: 9_000 }, { options: { approval } });
+  await page.reload();
+  await press(link(page.getByRole("listitem").filter({ hasText: "call changed" }), "wire"));
+  const changes = card(page, "What changed");
+  await expect(changes.getByRole("cell")).toHaveText([/amount/, "90", "9000"]);
+  await expect(link(changes, "the earlier request")).toHaveAttribute("href", new RegExp(`^/approvals/${approval}`));
+
+  await press(button(page, "Reject"));
+  await press(button(page, "Approve instead"));
+  await press(button(dialog, "Approve now"));
+  await expect(dialog).toContainText("The request is approved");
+});
+
+test("an operator reads the harm first, and what may vary before always allowing a call", async ({ cluster, page }) => {
+  const { act } = await cluster.tenant("registry");
+  const remove = (args: object) => act("clerk", "delete_customer", args, { context: { user: "mia" } });
+  const { decision_id: id } = await remove({ id: 1 });
+  const harm = /^The tool delete_customer deletes data permanently/;
+  const dialog = page.getByRole("dialog");
+
+  await logIn(page, `${cluster.url()}/decisions/${id}`, await cluster.key("rita", "operator", "registry"));
+  await expect(page.getByRole("note", { name: "Harm" })).toHaveText(harm);
+  await page.goto(`${cluster.url()}/approvals`);
+  await expect(card(page, "Pending").getByRole("listitem")).toHaveText([harm]);
+  await press(link(page, "delete_customer"));
+  await expect(page.getByRole("note", { name: "Harm" })).toBeInViewport();
+
+  await press(button(page, "Always allow"));
+  await expect(dialog).toContainText("May vary: the value of `id`.");
+  await press(button(dialog, "Approve targets"));
+  await press(button(dialog, "Done"));
+  expect(await remove({ id: 2 })).toMatchObject({ allowed: true });
+  expect(await remove({ status: "active" })).toMatchObject({ verdict: "escalate" });
+  await press(link(page, "← Approvals"));
+  await expect(card(page, "Approved targets")).toContainText("May vary: the value of `id`.");
+});

@@ -61,7 +61,10 @@ async function fill(cluster: Cluster): Promise<string[]> {
   await act(agent, long("tool", 200), args, { session });
   await act(agent, model, {}, { session, kind: "model_call", cost: { "tokens.input": 1_000_000 } });
   await act(agent, "export", args, { session });
-  const { decision_id: id } = await act(agent, "wire", args, { session, context: { user: long("user", 120) } });
+  // The second wire differs from the first, so that its approval also shows what changed.
+  const scope = { session, context: { user: long("user", 120) } };
+  const { decision_id: approval } = await act(agent, "wire", {}, scope);
+  const { decision_id: id } = await act(agent, "wire", args, { ...scope, options: { approval } });
   await act(long("erased", 200), "search");
   await cluster.admin(
     "audit",

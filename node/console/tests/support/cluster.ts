@@ -130,6 +130,8 @@ export class Cluster {
     await this.admin("policy", "put", bundle, "--tenant", tenant, "--activate");
     const key = await this.key("gateway", "gateway", tenant);
     return {
+      /** Reads an approval as the application that requested it. */
+      approval: (id: string) => this.call<Schemas["ApprovalView"]>(`/v1/approvals/${id}`, undefined, key),
       /** Requests a decision for a tool call. `more` contains additional request fields. */
       act: (agent_id: string, name: string, args: object = {}, more: object = {}) =>
         this.call<Schemas["Decision"]>("/v1/decisions", { agent_id, kind: "tool_call", name, args, ...more }, key),
