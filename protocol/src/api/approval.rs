@@ -175,7 +175,7 @@ pub struct ApprovalView {
     /// leader's clock (log time).
     pub expires_at_ns: u64,
     /// The rules that name approvers or require several, and that still lack some. It is empty unless the
-    /// approval is pending.
+    /// approval is pending or expired.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waiting_for: Vec<MissingApprovers>,
     /// The answers that have not been withdrawn or overruled, oldest first. A list of approvals omits them.

@@ -54,11 +54,12 @@ pub(super) fn eligible_for(
     }
 
     let describe = |rule: &RequiredApproversV1| format!("rule `{}` requires {}", rule.rule, missing(rule, rule.count));
-    Err(forbidden(format!(
-        "{}; if the tenant created your API key, it does not count for the cluster's policy and its groups, or for \
-         approvals that are older than the key",
-        required.iter().map(describe).join(", and ")
-    )))
+    let mut detail = required.iter().map(describe).join(", and ");
+    if is_tenant_created {
+        detail += "; an API key that the tenant created does not count for the cluster's policy and its groups, or for \
+                   approvals that are older than the key";
+    }
+    Err(forbidden(detail))
 }
 
 /// Checks that `approver` did not request the action `id` (separation of duties). A name from single sign-on,
@@ -87,9 +88,9 @@ pub(super) fn check_not_requester(
     Ok(())
 }
 
-/// Returns the people whom a pending approval still lacks.
+/// Returns the people whom a pending approval still lacks, or whom it lacked when it expired.
 pub(super) fn waiting_for(required: &[RequiredApproversV1], approval: &Approval) -> Vec<MissingApprovers> {
-    if approval.state != ApprovalState::Pending {
+    if !matches!(approval.state, ApprovalState::Pending | ApprovalState::Expired) {
         return Vec::new();
     }
     let counts = required.iter().zip(approval.missing_approvers());

@@ -117,8 +117,10 @@ function Health({
   const expired = useApprovals(tenant, "expired");
   const pages = expired.data?.pages ?? [];
   const failing = channels.data?.channels.filter(({ error, disabled }) => error || disabled) ?? [];
-  // An approval also expires if it was granted but never used. It then has an answer.
-  const unanswered = pages.flatMap((page) => page.approvals).filter((approval) => !approval.decided_in);
+  // An approval also expires if it was granted but never used. It then has all of its answers.
+  const unanswered = pages
+    .flatMap((page) => page.approvals)
+    .filter((approval) => !approval.decided_in || approval.waiting_for?.length);
   // The list keeps an approval for an hour after it expired. Only the statistics count the earlier ones.
   const total = stats?.total.approvals_expired ?? 0;
   const hasEarlier = !!expired.data && total > pages.flatMap((page) => page.approvals).length;
