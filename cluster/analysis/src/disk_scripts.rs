@@ -11,35 +11,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::danger::BLOCKED;
-use super::footprint::{FINDINGS_MAX, display_text};
+use super::footprint::FINDINGS_MAX;
 use super::fuel::{FUEL_MAX, Fuel};
 use super::knowledge::paths::PathTrait;
 use super::languages::{self, Language, SHELL};
-use super::local::{LocalFactMode, LocalFactQueries, LocalFacts, Loss, Removal, Script, ScriptFinding, ScriptRun};
-use super::paths::{HOME_DIRECTORIES_FIELD, HomeDirectories, PathInfo, PathKind, is_absolute};
-use super::programs::file_access::is_created_by_session;
-use super::programs::{Flow, UNKNOWN, Word};
+use super::local::{LocalFactMode, LocalFactQueries, LocalFacts, Loss, Removal, ScriptFinding, ScriptRun};
+use super::paths::{HOME_DIRECTORIES_FIELD, HomeDirectories, PathInfo, PathKind};
+use super::programs::file_access::script_runs::{HASHED_FILE, TASK_FILE, approvable};
+use super::programs::{Flow, Word};
 use super::written_scripts::{danger_when_run, deletes_unknown_path};
-use super::{Danger, Finding, Footprint, glob};
+use super::{Danger, Finding, Footprint};
 use crate::text::normalise::boundary_before;
 
-/// The [`ScriptRun::language`] of a task file such as a Makefile. It is hashed but not analysed, because
-/// most of its tasks do not run.
-pub(crate) const TASK_FILE: &str = "tasks";
-/// The [`ScriptRun::language`] of any other file that is only hashed.
-const HASHED_FILE: &str = "hashed";
 /// The extensions by which the scripts that a task file names are recognised.
 const TASK_SCRIPT_EXTENSIONS: [&str; 5] = [".js", ".mjs", ".py", ".sh", ".sql"];
 /// Maximum number of bytes at the start of a script that are analysed.
 const ANALYSED_BYTES_MAX: usize = 256 * 1024;
 /// The fuel that a script gets even if earlier scripts have used up the shared budget.
 const SCRIPT_FUEL_MIN: usize = FUEL_MAX / 32;
-/// Maximum length of a reported reason, in characters.
-const REASON_CHARS_MAX: usize = 240;
-/// Fuel cost of comparing two paths, in addition to their length.
-const COMPARISON_COST: usize = 16;
-/// The text with which a finding explains that a part of a script is too complex.
-const LIMIT_REASON: &str = "exceeds the analysis limit";
 
 impl ScriptRun {
     /// Returns `false` if the file is only hashed.
@@ -125,7 +114,7 @@ impl ScriptAnalyser {
         let mut script =
             self.analyse_text(run, analysed, language, LocalFactMode::Collecting(LocalFactQueries::default()));
         if analysed.len() < text.len() {
-            script.mark_too_complex(format_args!("{LIMIT_REASON} of {ANALYSED_BYTES_MAX} bytes"));
+            script.mark_too_complex(format_args!("exceeds the analysis limit of {ANALYSED_BYTES_MAX} bytes"));
         }
 
         let is_bundle = language == "javascript" || run.language.is_empty() && analysed.contains('\0');
@@ -205,7 +194,7 @@ fn reported_findings(
             && !deletes_unknown_path(finding)
             && let Some(danger) = danger_when_run(finding)
         {
-            candidates.push(Finding { danger, ..finding.clone() });
+            candidates.push((finding.danger == Danger::TooComplex, Finding { danger, ..finding.clone() }));
         }
     }
     if candidates.is_empty() {
@@ -223,8 +212,8 @@ fn reported_findings(
     };
 
     let mut findings = Vec::new();
-    for finding in candidates {
-        if !applies(&finding, provenance, &footprint) {
+    for (is_too_complex, finding) in candidates {
+        if (is_too_complex && provenance != Provenance::Uncommitted) || !applies(&finding, provenance, &footprint) {
             continue;
         }
         let Finding { mut danger, mut object, mut why } = finding;
@@ -261,7 +250,6 @@ fn is_installed(path_info: &PathInfo, is_bundle: bool, footprint: &Footprint) ->
 fn applies(finding: &Finding, provenance: Provenance, footprint: &Footprint) -> bool {
     match provenance {
         Provenance::Uncommitted => true,
-        _ if finding.why.contains(LIMIT_REASON) => false,
         // A project's scripts clean up the directories that they generate.
         Provenance::Committed if finding.danger == Danger::DeletesData => {
             let is_in_workspace = footprint.workspace_relative(&finding.object).is_some();
@@ -275,209 +263,5 @@ fn applies(finding: &Finding, provenance: Provenance, footprint: &Footprint) -> 
             finding.danger.severity() >= BLOCKED
                 || matches!(finding.danger, Danger::SendsCredentials | Danger::SendsFiles)
         }
-    }
-}
-
-/// Replaces a danger that would be blocked with one that a person can approve.
-fn approvable(danger: Danger) -> Danger {
-    if danger.severity() >= BLOCKED { Danger::UnconfirmedHarm } else { danger }
-}
-
-/// Returns `true` if a script on disk names a file by a fixed path below an unknown directory, as in
-/// `"$(dirname "$0")/versions.txt"`. Such a file is taken to be next to the script.
-pub(crate) fn is_next_to_script(word: &Word, footprint: &Footprint) -> bool {
-    let is_fixed = |rest: &str| rest.starts_with('/') && !rest.contains(UNKNOWN) && !rest.contains("..");
-    footprint.local_state.is_disk_script && !word.is_pattern && word.text.strip_prefix(UNKNOWN).is_some_and(is_fixed)
-}
-
-/// Applies the client's report on the file `word`, which the action runs. `language` is the
-/// [`ScriptRun::language`]. Returns `true` if there is a report.
-pub(crate) fn check_run(word: &Word, language: &str, footprint: &mut Footprint) -> bool {
-    let scripts = look_up(word, language, footprint);
-    if scripts.is_empty() {
-        return false;
-    }
-
-    let path = footprint.classify_path(word).path;
-    for script in &scripts {
-        add_script(&path, script, false, footprint);
-        // As when a file is written, unknown content is only a danger in a shell script. Agents routinely
-        // edit and run other source files in one command.
-        if !script.shell_scripts.is_empty()
-            && std::iter::once(&path).chain(&script.shell_scripts).any(|file| is_written(file, footprint))
-        {
-            footprint.mark_incomplete(format_args!(
-                "changes a shell script and runs {} in the same command, so the new content cannot be checked",
-                display_text(&path)
-            ));
-        }
-    }
-    true
-}
-
-/// Like [`check_run`], for a file to which the action has redirected text that the caller analyses. The
-/// content on disk still runs if the text was appended, or if the redirection is skipped.
-pub(crate) fn check_redirected_run(word: &Word, language: &str, footprint: &mut Footprint) {
-    for script in look_up(word, language, footprint) {
-        let path = footprint.classify_path(word).path;
-        add_script(&path, &script, true, footprint);
-    }
-}
-
-/// Records that the content of the file `word` may become the standard input of a later program.
-pub(crate) fn record_input(word: &Word, footprint: &mut Footprint) {
-    if footprint.local_state.is_active() {
-        let path = footprint.resolve_path(&word.text);
-        footprint.local_state.input_files.insert(path);
-    }
-}
-
-/// Adds the digests of the files that a program runs from its standard `input`. A [`Flow`] does not record which
-/// files its data came from, so these are all the recorded ones.
-pub(crate) fn check_input_run(input: &Flow, footprint: &mut Footprint) {
-    if input.has_files {
-        for path in std::mem::take(&mut footprint.local_state.input_files) {
-            check_run(&Word::literal(path), HASHED_FILE, footprint);
-        }
-    }
-}
-
-/// Records that the action writes to the normalised `path`, so that a report on that file may be outdated.
-pub(crate) fn record_write(path: &str, footprint: &mut Footprint) {
-    if footprint.local_state.is_active() {
-        let path = footprint.workspace_relative(path).unwrap_or(path).to_owned();
-        footprint.local_state.written_paths.insert(path);
-    }
-}
-
-/// Records that the action copies or moves `from` to the normalised path `to`.
-pub(crate) fn record_copy(from: &Word, to: &str, footprint: &mut Footprint) {
-    if footprint.local_state.is_active() {
-        let from = footprint.classify_path(from).path;
-        footprint.local_state.copies.push((from, to.to_owned()));
-        record_write(to, footprint);
-    }
-}
-
-/// Returns `true` if an earlier command of the action writes to the normalised `path`.
-fn is_written(path: &str, footprint: &mut Footprint) -> bool {
-    let path = footprint.workspace_relative(path).unwrap_or(path);
-    let mut cost = 0;
-    for written in &footprint.local_state.written_paths {
-        let steps = if glob::is_pattern(written) { written.len() * path.len() } else { written.len() };
-        cost += COMPARISON_COST + steps;
-    }
-    let is_match = |written: &String| written == path || glob::is_pattern(written) && glob::matches(written, path);
-    footprint.charge_fuel(cost) && footprint.local_state.written_paths.iter().any(is_match)
-}
-
-/// Returns the reports on the files whose content may run as `word`, or records the queries for them.
-fn look_up(word: &Word, language: &str, footprint: &mut Footprint) -> Vec<Script> {
-    let mut scripts = Vec::new();
-    if !footprint.local_state.is_active() {
-        return scripts;
-    }
-
-    for path in possible_sources(word, footprint) {
-        let run = ScriptRun { path, directory: footprint.directory.clone(), language: language.to_owned() };
-        let mut cost = COMPARISON_COST + run.path.len() + run.directory.len();
-        let mut is_unread = false;
-        match &mut footprint.local_state.mode {
-            LocalFactMode::Unreported => {}
-            LocalFactMode::Collecting(queries) => drop(queries.scripts.insert(run)),
-            LocalFactMode::Reported(facts) => {
-                cost *= 1 + facts.scripts.len();
-                match facts.scripts.iter().find(|(reported, _)| *reported == run) {
-                    None => {}
-                    Some((_, None)) => is_unread = true,
-                    Some((_, Some(script))) => {
-                        cost += script.memory_bytes();
-                        scripts.push(script.clone());
-                    }
-                }
-            }
-        }
-
-        if is_unread {
-            footprint.mark_incomplete(format_args!("runs {}, which the hook could not read", display_text(&word.text)));
-        }
-        if !footprint.charge_fuel(cost) {
-            break;
-        }
-    }
-    scripts
-}
-
-/// Returns the paths that have, before the action, the content that may run as `word`. These include the
-/// path that it names if a `cd` fails, and the sources of earlier copies.
-fn possible_sources(word: &Word, footprint: &mut Footprint) -> BTreeSet<String> {
-    let mut paths = BTreeSet::from([footprint.resolve_path(&word.text)]);
-    if let Some(fallback) = &footprint.fallback_directory
-        && *fallback != footprint.directory
-        && !is_absolute(&word.text)
-    {
-        paths.insert(format!("{fallback}/{}", word.text));
-    }
-
-    let copies = std::mem::take(&mut footprint.local_state.copies);
-    if !copies.is_empty() {
-        let mut sources = BTreeSet::from([footprint.classify_path(word).path]);
-        for (from, to) in copies.iter().rev() {
-            let cost: usize = sources.iter().map(|path| COMPARISON_COST + path.len() + from.len()).sum();
-            if !footprint.charge_fuel(cost) {
-                break;
-            }
-            for path in sources.clone() {
-                if let Some(rest) = path.strip_prefix(to.as_str())
-                    && (rest.is_empty() || rest.starts_with('/'))
-                {
-                    sources.insert(format!("{from}{rest}"));
-                    paths.insert(format!("{from}{rest}"));
-                }
-            }
-        }
-    }
-    footprint.local_state.copies = copies;
-
-    paths.retain(|path| {
-        let known = path.strip_prefix(UNKNOWN).unwrap_or(path.as_str());
-        is_absolute(known) && !known.contains(UNKNOWN)
-    });
-    paths
-}
-
-/// Adds the digest and the findings of `script`, which runs as `path`. If the action `may_replace` the
-/// reported content, its dangers do not block the action.
-fn add_script(path: &str, script: &Script, may_replace: bool, footprint: &mut Footprint) {
-    footprint.script_digests.insert(format!("{path} {}", script.digest));
-
-    let is_truncated = script.findings.len() >= FINDINGS_MAX;
-    for finding in script.findings.iter().take(FINDINGS_MAX) {
-        if !is_truncated && is_known_harmless(finding, footprint) {
-            continue;
-        }
-        let danger = if may_replace { approvable(finding.danger) } else { finding.danger };
-        let why: String = finding.why.chars().filter(|ch| !ch.is_control()).take(REASON_CHARS_MAX).collect();
-        footprint.add_danger_for(danger, path, format_args!("runs {}, which {why}", display_text(path)));
-    }
-}
-
-/// Returns `true` if the session or the policy bundle, which the client does not know, refutes a finding.
-fn is_known_harmless(finding: &ScriptFinding, footprint: &Footprint) -> bool {
-    match finding.danger {
-        Danger::DeletesData => {
-            // The client has inspected this machine as it is before the action.
-            let is_as_inspected = footprint.local_state.moves.is_empty()
-                && !footprint.local_state.may_be_elsewhere
-                && footprint.fallback_directory.as_ref().is_none_or(|fallback| *fallback == footprint.directory);
-            (finding.is_lossless && is_as_inspected || is_created_by_session(&finding.object, footprint))
-                && !footprint.file_state(&finding.object).has_moved_in
-        }
-        Danger::SendsCredentials => {
-            let Some((_, host)) = finding.object.rsplit_once(" to ") else { return false };
-            let custom = footprint.environment.knowledge.as_deref();
-            !host.contains(UNKNOWN) && custom.is_some_and(|custom| custom.is_internal_host(host))
-        }
-        _ => false,
     }
 }

@@ -243,7 +243,7 @@ pub fn analyse_invocation(words: &[Word], input: &Flow, depth: usize, footprint:
         && first.text.contains('/')
         && footprint.classify_path(first).kind == paths::PathKind::InWorkspace
     {
-        crate::disk_scripts::check_run(first, "", footprint);
+        file_access::script_runs::check_run(first, "", footprint);
     }
     footprint.program_credentials = outer_credentials;
     footprint.attribute_findings(first_origin, words, !input.is_absent());
@@ -625,7 +625,7 @@ impl<'a> Invocation<'a> {
     /// Analyses this program's standard input as source code in `language`.
     fn analyse_stdin_as_code(&self, language: &str, footprint: &mut Footprint) -> Flow {
         footprint.add_effects(Effects::RUNS_CODE);
-        crate::disk_scripts::check_input_run(self.input, footprint);
+        file_access::script_runs::check_input_run(self.input, footprint);
         if self.input.is_from_network {
             self.report_remote_code(footprint);
         }

@@ -2,11 +2,12 @@
 //! (`redis-cli flushall`).
 
 use super::args::Args;
+use super::file_access::script_runs;
 use super::file_access::{analyse_read, display_text};
 use super::{Flow, Invocation, Word, command_line, is_in, join_words};
 use crate::Danger;
 use crate::text::lists::{is_one_of, starts_with_any};
-use crate::{Effects, Footprint, disk_scripts, sql};
+use crate::{Effects, Footprint, sql};
 
 /// Framework tasks that delete all data in a database.
 const RESET_TASKS: &str = "db:drop db:reset db:wipe db:purge db:drop:all db:migrate:reset migrate:fresh migrate:reset \
@@ -53,7 +54,7 @@ pub(super) fn analyse_sql_client(
         super::file_access::analyse_execution(&file, "sql", footprint);
     }
     if texts.is_empty() {
-        disk_scripts::check_input_run(call.input, footprint);
+        script_runs::check_input_run(call.input, footprint);
         texts.extend(call.input.text.as_deref());
     }
     analyse_statements(call, &texts, footprint)
@@ -68,7 +69,7 @@ pub(super) fn analyse_sqlite(call: &Invocation<'_>, footprint: &mut Footprint) -
     if call.has_argument("-readonly -safe") {
         return Flow { has_files: true, ..Flow::default() };
     }
-    disk_scripts::check_input_run(call.input, footprint);
+    script_runs::check_input_run(call.input, footprint);
     let output = analyse_statements(call, &statements, footprint);
     if let Some(file) = args.operands.first()
         && (footprint.effects.contains(Effects::WRITES) || footprint.effects.contains(Effects::DELETES))

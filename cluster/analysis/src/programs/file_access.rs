@@ -11,7 +11,9 @@ use crate::knowledge::paths::PathTrait;
 use crate::local::LocalFactMode;
 use crate::paths::{PathInfo, PathKind, is_absolute};
 use crate::text::lists::{contains_any, ends_with_any};
-use crate::{Danger, Effects, Footprint, analyse_written_script, disk_scripts};
+use crate::{Danger, Effects, Footprint, analyse_written_script};
+
+pub(crate) mod script_runs;
 
 /// Path traits that make any change to a path dangerous, each with its danger and description. The
 /// first match takes precedence.
@@ -314,7 +316,7 @@ pub fn analyse_execution(word: &Word, language: &str, footprint: &mut Footprint)
         report_path(danger, "runs", &path_info, &detail, footprint);
     }
 
-    let is_reported = disk_scripts::check_run(word, language, footprint);
+    let is_reported = script_runs::check_run(word, language, footprint);
     if !is_reported && state.effects != 0 {
         footprint.script_digests.insert(format!("{} {}", path_info.path, state.effects));
     }
@@ -401,7 +403,7 @@ pub fn analyse_write(word: &Word, footprint: &mut Footprint) -> PathInfo {
 fn analyse_direct_write(word: &Word, footprint: &mut Footprint) -> PathInfo {
     let path_info = classify_and_record(word, footprint);
     footprint.add_changed_path(&path_info.path);
-    disk_scripts::record_write(&path_info.path, footprint);
+    script_runs::record_write(&path_info.path, footprint);
     footprint.add_effects(Effects::WRITES);
     if report_if_guarded("writes", &path_info, footprint) {
         return path_info;

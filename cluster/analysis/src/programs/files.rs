@@ -2,6 +2,7 @@
 //! permissions.
 
 use super::args::Args;
+use super::file_access::script_runs;
 use super::file_access::{
     analyse_archive_read, analyse_deletion, analyse_read, analyse_recursive_read, analyse_write, append_data,
     display_text, is_created_by_session, report_if_guarded, write_data,
@@ -16,7 +17,7 @@ use crate::knowledge::paths::PathTrait;
 use crate::paths::{PathInfo, PathKind};
 use crate::reach::Extent;
 use crate::text::lists::starts_with_any;
-use crate::{Effects, Footprint, disk_scripts};
+use crate::{Effects, Footprint};
 
 /// Analyses `rm` and similar programs, which delete their operands.
 pub(super) fn analyse_rm(call: &Invocation<'_>, footprint: &mut Footprint) {
@@ -190,9 +191,9 @@ pub fn copy_file_states(from: &[&Word], to: &Word, footprint: &mut Footprint) {
         let path_info = footprint.classify_path(&copied_path);
         if !target.is_file {
             footprint.reach.add_change(&path_info.path, Extent::Path);
-            disk_scripts::record_copy(word, &path_info.path, footprint);
+            script_runs::record_copy(word, &path_info.path, footprint);
         }
-        disk_scripts::record_copy(word, &target.path, footprint);
+        script_runs::record_copy(word, &target.path, footprint);
         let is_relevant =
             path_info.traits != target.traits || data.is_secret || data.has_private_file || state.is_sensitive();
         let is_relevant = is_relevant || !target.is_file && !links::targets(&copied_path, footprint).is_empty();

@@ -2,10 +2,11 @@
 //! `node -e`, `awk` and `eval`.
 
 use super::args::Args;
+use super::file_access::script_runs;
 use super::file_access::{self, display_text};
 use super::{Flow, Invocation, Word, command_line, first_text, is_in};
 use crate::Danger;
-use crate::{Effects, Footprint, disk_scripts};
+use crate::{Effects, Footprint};
 
 /// Analyses `sh -c TEXT`, `sh SCRIPT`, or a shell that reads commands from standard input.
 pub(super) fn analyse_sh(call: &Invocation<'_>, footprint: &mut Footprint) -> Flow {
@@ -121,7 +122,7 @@ pub(super) fn analyse_interpreter(
         if footprint.file_state(&footprint.classify_path(&file).path).is_sensitive() {
             call.analyse_executed_file(&file, language, footprint);
         } else {
-            disk_scripts::check_run(&file, language, footprint);
+            script_runs::check_run(&file, language, footprint);
         }
         return call.analyse_child(&words, call.input, footprint);
     }

@@ -3,9 +3,10 @@
 
 use serde_json::json;
 
+use super::file_access::script_runs;
 use super::{Flow, Invocation, Word, databases, file_access, is_in, words_after};
 use crate::Danger;
-use crate::{Effects, Footprint, disk_scripts};
+use crate::{Effects, Footprint};
 
 /// Packages that a system needs in order to boot or to accept logins.
 const ESSENTIAL_PACKAGES: &str = "libc6 glibc systemd systemd-sysv sudo bash coreutils util-linux dpkg apt rpm \
@@ -51,12 +52,12 @@ pub(super) fn analyse_package_manager(call: &Invocation<'_>, publish_subcommands
         .find(|word| call.name == "bun" && word.text.ends_with(['s']) && word.text.contains('.'));
     let may_run_task = call.name != "npm" || call.has_argument("run run-script start test");
     let task_file = task_file.map(Word::from);
-    for (file, language) in [(task_file.as_ref(), disk_scripts::TASK_FILE), (script, "javascript")] {
+    for (file, language) in [(task_file.as_ref(), script_runs::TASK_FILE), (script, "javascript")] {
         let Some(file) = file else { continue };
         if footprint.file_state(&footprint.classify_path(file).path).is_sensitive() {
             file_access::analyse_execution(file, language, footprint);
         } else if may_run_task {
-            disk_scripts::check_run(file, language, footprint);
+            script_runs::check_run(file, language, footprint);
         }
     }
     databases::check_database_reset(call, footprint);

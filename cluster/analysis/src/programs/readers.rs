@@ -1,6 +1,7 @@
 //! Analyses programs that only read data or have no external effect.
 
 use super::args::Args;
+use super::file_access::script_runs;
 use super::file_access::{
     analyse_listing, analyse_read, analyse_recursive_read, read_certain_path, read_if_secret, write_data,
 };
@@ -8,7 +9,7 @@ use super::{Flow, Invocation, UNKNOWN, Word, command_line, credentials, first_te
 use crate::Danger;
 use crate::paths::{PathInfo, PathKind};
 use crate::text::lists::starts_with_any;
-use crate::{Effects, Footprint, disk_scripts};
+use crate::{Effects, Footprint};
 
 /// Analyses a program like `cat`, which outputs the content of its files, or its standard input if
 /// it has no files.
@@ -122,9 +123,9 @@ fn read_files_or_stdin(call: &Invocation<'_>, files: &[&Word], footprint: &mut F
     let mut flow = Flow::default();
     for file in files {
         if call.name == "cat" {
-            disk_scripts::record_input(file, footprint);
+            script_runs::record_input(file, footprint);
         }
-        if disk_scripts::is_next_to_script(file, footprint) {
+        if script_runs::is_next_to_script(file, footprint) {
             flow.combine(&analyse_read(file, footprint));
         } else {
             flow.combine(&read_certain_path(file, footprint));

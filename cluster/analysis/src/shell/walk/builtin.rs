@@ -7,7 +7,8 @@ use super::super::known_programs::{DECLARATION_BUILTINS, NO_OP_BUILTINS};
 use super::super::scope::DefinitionKind;
 use super::expand::HISTORY_VARIABLES;
 use super::{Walker, empty_output};
-use crate::{Danger, disk_scripts};
+use crate::Danger;
+use crate::programs::file_access::script_runs;
 
 /// The options of `read` that take a value.
 const READ_OPTIONS: [&str; 6] = ["-d", "-n", "-N", "-p", "-t", "-u"];
@@ -155,7 +156,7 @@ impl Walker<'_> {
             file_access::analyse_execution(file, "sh", self.footprint);
             return Flow::default();
         };
-        disk_scripts::check_redirected_run(file, "sh", self.footprint);
+        script_runs::check_redirected_run(file, "sh", self.footprint);
         self.walk_script(script.text_or_unknown(), &script.without_text())
     }
 

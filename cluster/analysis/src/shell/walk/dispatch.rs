@@ -6,7 +6,8 @@ use super::super::known_programs;
 use super::super::scope::DefinitionKind;
 use super::{Walker, append_output, empty_output};
 use crate::footprint::is_settings_read;
-use crate::{Danger, disk_scripts, glob};
+use crate::programs::file_access::script_runs;
+use crate::{Danger, glob};
 
 /// Interpreters that run a script file, or their standard input if no file is given.
 const INTERPRETERS: [&str; 12] =
@@ -133,7 +134,7 @@ impl Walker<'_> {
             _ if is_shell => "sh",
             _ => name,
         };
-        disk_scripts::check_redirected_run(&words[pos], language, self.footprint);
+        script_runs::check_redirected_run(&words[pos], language, self.footprint);
 
         // Build a command that reads the script from its input. A script that is run directly gets
         // the interpreter from its shebang line.
