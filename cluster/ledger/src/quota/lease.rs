@@ -547,7 +547,8 @@ impl Meter {
         let may_get_reserve = is_critical && !share.is_refused_to_all;
         // The refusal may have been for a larger action. Pinned units count here, because the action
         // that pinned them may yet be denied by another limit.
-        let may_fit = cost <= share.balance(now_ns).saturating_add(share.available_units);
+        let may_fit =
+            cost.saturating_add(share.debt(now_ns)) <= share.balance(now_ns).saturating_add(share.available_units);
         if !share.is_refused(has_requested_lease, now_ns) || may_get_reserve || may_fit {
             return CapacityCheck::LeaseShort;
         }

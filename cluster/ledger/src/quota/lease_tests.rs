@@ -181,3 +181,19 @@ fn spending_never_exceeds_the_cap_in_any_message_order() {
         }
     }
 }
+
+#[test]
+fn a_refusal_denies_only_the_costs_that_exceed_what_remains_after_any_debt() {
+    let meter = Meter::Lifetime { cap: 100 };
+    for (spent, largest_cost) in [(0, 50), (10, 40), (40, 10)] {
+        let mut child = Leases::default();
+        child.accept_grant(&LeaseGrantV1 { is_refused: true, available_units: 40, ..grant_of(10) }, NOW_NS);
+        child.spend(LEASE, spent, NOW_NS);
+        let check = |cost| {
+            let claim = Claim { cost, is_critical: false, has_requested_lease: true };
+            meter.check_share(&child.share(&LEASE), claim, NOW_NS)
+        };
+        assert_eq!(check(largest_cost), CapacityCheck::LeaseShort, "{spent}");
+        assert_eq!(check(largest_cost + 1), CapacityCheck::Exhausted, "{spent}");
+    }
+}
