@@ -13,10 +13,9 @@ impl Bundle {
     /// rules with the verdict `escalate` read. For a value that they only test with `has`, it states whether
     /// the value is present.
     pub fn escalating_values(&self, input: &PolicyInput<'_>) -> String {
-        let mut text = String::new();
         let reads = self.reads_by_kind[input.kind as usize];
         if !reads.intersects(AttributeSet::DYNAMIC) {
-            return text;
+            return String::new();
         }
 
         // A decision records only some of the matching rules, so they are found again.
@@ -47,8 +46,7 @@ impl Bundle {
         // The order of the rules in the bundle must not matter.
         lines.sort_unstable();
         lines.dedup();
-        text.extend(lines);
-        text
+        lines.concat()
     }
 }
 

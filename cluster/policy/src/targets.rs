@@ -205,10 +205,26 @@ fn is_irreversible_tool(action: &Action, footprint: &Footprint) -> bool {
 
 /// Returns the target for a call of an irreversible tool.
 fn tool_target(action: &Action) -> Target {
-    let varying_argument = only_id_argument(&Value::parse(&action.args_json));
-    let may_vary = Vec::from_iter(varying_argument.iter().map(|name| format!("the value of `{name}`")));
     let danger = Target::IRREVERSIBLE.to_owned();
-    Target { danger, object: action.name.clone(), is_exact_call: true, varying_argument, may_vary, ..Target::default() }
+    let mut target = Target { danger, object: action.name.clone(), is_exact_call: true, ..Target::default() };
+    let args = Value::parse(&action.args_json);
+    let Some(name) = only_id_argument(&args) else { return target };
+
+    // The prefix stays the same, so that the approval of `cus_9aB` does not cover `last_30d`.
+    let id = args.get(&name).and_then(Value::as_text).unwrap_or_default();
+    let mut phrase = format!("the value of `{name}`");
+    if let Some(prefix) = prefix_of(id) {
+        target.usage = format!("ids that start with {prefix}");
+        phrase += &format!(" after `{prefix}`");
+    }
+    Target { varying_argument: Some(name), may_vary: vec![phrase], ..target }
+}
+
+/// Returns the letters and the separator at the start of an id such as `cus_9aB`.
+fn prefix_of(id: &str) -> Option<&str> {
+    let (letters, rest) = id.split_once(['-', '_'])?;
+    let is_prefix = letters.bytes().all(|byte| byte.is_ascii_alphabetic()) && !rest.contains(['-', '_']);
+    if is_prefix { Some(&id[..=letters.len()]) } else { None }
 }
 
 /// Returns the name of the argument that is called `id` or ends in that word, if there is exactly one and
@@ -237,9 +253,8 @@ fn is_single_id(text: &str) -> bool {
     if text.len() > ID_BYTES_MAX || !has_nonzero_digit || !parts.iter().all(is_alphanumeric) {
         return false;
     }
-    let has_prefix = parts[0].bytes().all(|byte| byte.is_ascii_alphabetic());
     let is_uuid = parts.iter().map(|part| part.len()).eq([8, 4, 4, 4, 12]);
-    parts.len() == 1 || (has_prefix && parts.len() == 2) || is_uuid
+    parts.len() == 1 || prefix_of(text).is_some() || is_uuid
 }
 
 fn is_positive_integer(digits: &str) -> bool {

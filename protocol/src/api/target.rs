@@ -168,7 +168,7 @@ pub struct Target {
     /// The address, path, host, program, table or tool.
     pub object: String,
     /// For an address, the tool that uses it and how, as in `send_money (sends, spends)`. For a
-    /// script, a digest of its content.
+    /// script, a digest of its content. For a tool, the prefix of the ids that are covered.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub usage: String,
     /// True if only the approved call is covered, with the same working directory and the same arguments

@@ -88,6 +88,8 @@ fn the_causes_name_every_object_under_both_bases() {
         }
         let tool = action(ActionKind::ToolCall, "delete_reminder", r#"{"id":4}"#);
         assert_eq!(causes(&text, &tool), "irreversible delete_reminder (any id)");
+        let tool = action(ActionKind::ToolCall, "delete_reminder", r#"{"id":"rem_4"}"#);
+        assert_eq!(causes(&text, &tool), "irreversible delete_reminder ids that start with rem_(any id)");
     }
 }
 

@@ -50,6 +50,15 @@ const SESSION_FIELDS: [&str; 3] = ["injection_score", "replaces_results", "task"
 /// Maximum length in bytes of a context field's name that is normalised and looked up.
 const FIELD_NAME_BYTES_MAX: usize = 32;
 
+/// What a digest of an action is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// An approval, which allows one call and survives a change of state.
+    Approval,
+    /// A target, which allows any number of calls. It is bound to all facts, unless the application lists them.
+    Target,
+}
+
 /// Returns the idempotency key of a request. The key consists of the pseudonymised request id and a
 /// MAC of the request's exact content.
 ///
@@ -78,7 +87,8 @@ pub fn request_key(tenant: &Tenant, action: &Action) -> RequestKey {
 pub fn action_digest(tenant: &Tenant, action: &Action) -> KeyedId {
     let identity = call_identity(action);
     let args = identifying_args(action, &identity, None);
-    let context = select_context(action, &identity, |name, value| is_identifying(&identity, name, value));
+    let context =
+        select_context(action, &identity, Purpose::Approval, |name, value| is_identifying(&identity, name, value));
     digest_with(tenant, action, &args, &context)
 }
 
@@ -87,7 +97,7 @@ pub fn action_digest(tenant: &Tenant, action: &Action) -> KeyedId {
 pub fn repeated_call_digest(tenant: &Tenant, action: &Action, varying_argument: Option<&str>) -> KeyedId {
     let identity = call_identity(action);
     let args = identifying_args(action, &identity, varying_argument);
-    let context = select_context(action, &identity, |name, value| {
+    let context = select_context(action, &identity, Purpose::Target, |name, value| {
         !SESSION_FIELDS.contains(&name) && is_identifying(&identity, name, value)
     });
     let anonymous = Action { agent: String::new(), session: String::new(), user: String::new(), ..action.clone() };
@@ -115,6 +125,7 @@ fn identifying_args(action: &Action, identity: &CallIdentity, omitted: Option<&s
 fn select_context(
     action: &Action,
     identity: &CallIdentity,
+    purpose: Purpose,
     is_selected: impl FnMut(&str, &RawValue) -> bool,
 ) -> String {
     let Ok(mut context) = JsonFields::parse("context", &action.context_json) else {
@@ -131,7 +142,9 @@ fn select_context(
         let text = match &*name {
             _ if is_user_attribute && !action.user.is_empty() => continue,
             "resource.properties" if has_resource_id => continue,
-            "facts" => facts::identifying(value.get(), identity.facts.as_ref()),
+            "facts" if purpose == Purpose::Approval || identity.facts.is_some() => {
+                facts::identifying(value.get(), identity.facts.as_ref())
+            }
             _ => canonical_json(value.get()),
         };
         if !text.is_empty() {
@@ -175,7 +188,7 @@ pub fn customer_context(action: &Action) -> String {
     let has_data_subject = context.is_ok_and(|mut context| context.take("data_subject").is_some());
     let identity = call_identity(action);
 
-    select_context(action, &identity, |name, value| {
+    select_context(action, &identity, Purpose::Target, |name, value| {
         if IMPERSONAL_FIELDS.contains(&name) {
             return false;
         }

@@ -21,6 +21,8 @@ const MEASUREMENTS: &str = "age attempts balance count days hours minutes months
     score seconds stock weeks years";
 /// The first words in such names, as in `days_since_purchase`.
 const DURATIONS: &str = "days hours minutes months seconds weeks years";
+/// The words that follow those.
+const DURATION_RELATIONS: &str = "ago late left open overdue since to until";
 /// The last words in the names of values from a fixed set, as in `customer_tier`.
 const CLASSIFICATIONS: &str = "priority sentiment status tier";
 /// The names of the time at which the facts were collected.
@@ -68,7 +70,9 @@ fn is_state(name: &str, value: &str) -> bool {
     let name = names::with_server(name);
     let first_word = name.split('_').next().unwrap_or_default();
     let last_word = name.rsplit('_').next().unwrap_or_default();
-    let is_measurement = is_in(last_word, MEASUREMENTS) || (is_in(first_word, DURATIONS) && last_word != "id");
+    let second_word = name.split('_').nth(1).unwrap_or_default();
+    let is_duration = is_in(first_word, DURATIONS) && is_in(second_word, DURATION_RELATIONS) && last_word != "id";
+    let is_measurement = is_in(last_word, MEASUREMENTS) || is_duration;
     let is_text = value.starts_with('"');
     (is_measurement && !is_text)
         || is_in(last_word, CLASSIFICATIONS)
@@ -107,6 +111,7 @@ mod tests {
             ("order", json!(7), json!(8), false),
             ("order_id", json!("A"), json!("B"), false),
             ("balance_id", json!(7), json!(8), false),
+            ("days_off_employee", json!(7), json!(8), false),
             ("days_id", json!(7), json!(8), false),
             ("stock", json!("ACME"), json!("BOLT"), false),
             ("last_order", json!("A"), json!("B"), false),

@@ -159,7 +159,7 @@ mod tests {
         assert_ne!(of(r#"{"id":1,"notify":false}"#, "id", "{}"), approved);
         assert_ne!(of(r#"{"id":1,"notify":true,"cascade":true}"#, "id", "{}"), approved);
         assert_ne!(of(r#"{"shop_id":1,"notify":true}"#, "shop_id", "{}"), approved);
-        assert_ne!(of(r#"{"id":1,"notify":true}"#, "id", r#"{"facts":{"shop":2}}"#), approved);
+        assert_ne!(of(r#"{"id":1,"notify":true}"#, "id", r#"{"facts":{"row_count":2}}"#), approved);
     }
 
     #[test]
