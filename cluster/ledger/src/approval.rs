@@ -26,7 +26,7 @@ use crate::subject::SubjectId;
 
 pub mod lifecycle;
 
-const SECOND_NS: u64 = 1_000_000_000;
+pub(crate) const SECOND_NS: u64 = 1_000_000_000;
 const HOUR_NS: u64 = 3_600 * SECOND_NS;
 
 /// Key of an approval. The hash slot is the first field, so that the approvals of one slot form a
@@ -68,7 +68,7 @@ pub struct Approval {
     pub until_ns: u64,
     /// The value of `until_ns` when the approval was created.
     pub first_until_ns: u64,
-    /// The least time that the last approving answer leaves for using the approval, in nanoseconds.
+    /// Minimum time to use the approval after the last required answer, in nanoseconds.
     pub use_ttl_ns: u64,
     /// State of the approval.
     pub state: ApprovalState,
@@ -245,8 +245,8 @@ impl Approvals {
         self.entries.insert(key, approval);
     }
 
-    /// Makes all pending and approved approvals expire no later than `until_ns`, and returns how
-    /// many there are.
+    /// Makes the timers that add an audit leaf fire no later than `until_ns`. Returns the number of pending
+    /// and approved approvals, which expire then.
     pub(crate) fn expire_open_at(&mut self, until_ns: u64) -> usize {
         let mut open_count = 0;
         for approval in self.entries.values_mut().filter(|approval| approval.has_leaf_due()) {
@@ -257,8 +257,8 @@ impl Approvals {
     }
 
     /// Adjusts the approvals after log time has been set back to `now_ns`. Later timestamps are
-    /// clamped to `now_ns`. Pending and approved approvals expire 1 ns after `now_ns` at the
-    /// latest.
+    /// clamped to `now_ns`. The timers that add an audit leaf, such as an expiry, fire 1 ns after
+    /// `now_ns` at the latest.
     pub(crate) fn rewind(&mut self, now_ns: u64) {
         for approval in self.entries.values_mut() {
             let latest_expiry_ns = now_ns + u64::from(approval.has_leaf_due());

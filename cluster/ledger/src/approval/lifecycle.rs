@@ -13,7 +13,6 @@
 use nethical_protocol::decision::{ApprovalEvent, ApprovalState};
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{APPROVAL_RETENTION_S, APPROVAL_TTL_S_MAX, DENIALS_PER_APPROVAL_MAX};
-use nethical_protocol::probe;
 
 use super::{Answer, Approval, SECOND_NS};
 use crate::command::{ApprovalChangeV1, ApproverV1};
@@ -85,9 +84,7 @@ impl Approval {
             (Pending | Approved | Denied, Input::Change(Withdraw { person })) => {
                 self.withdraw(person)?;
                 self.undo_extension(now_ns);
-                let state = if self.denial().is_some() { Denied } else { Pending };
-                let is_ignored = self.state == Approved && probe::planted("withdrawal-is-ignored");
-                (if is_ignored { Approved } else { state }, ApprovalEvent::Withdrawn)
+                (if self.denial().is_some() { Denied } else { Pending }, ApprovalEvent::Withdrawn)
             }
             (Pending | Approved, Input::Change(WithdrawCredential(author))) => {
                 self.remove_answers(|answer| answer.is_by(author))?;
@@ -205,7 +202,10 @@ impl Approval {
     /// Sets the expiry time after an approving answer, in which the approver may have chosen a lifetime.
     fn extend_expiry(&mut self, ttl_s: Option<u32>, now_ns: u64) {
         if let Some(ttl_s) = ttl_s {
-            self.until_ns = now_ns.saturating_add(u64::from(ttl_s).clamp(1, APPROVAL_TTL_S_MAX) * SECOND_NS);
+            let ttl_ns = u64::from(ttl_s).clamp(1, APPROVAL_TTL_S_MAX) * SECOND_NS;
+            self.until_ns = now_ns.saturating_add(ttl_ns);
+            // A further approver's answer must not leave more time than this one has chosen.
+            self.use_ttl_ns = self.use_ttl_ns.min(ttl_ns);
         } else if self.is_complete() {
             self.until_ns = self.until_ns.max(now_ns.saturating_add(self.use_ttl_ns));
         }
@@ -213,6 +213,6 @@ impl Approval {
 
     /// Takes back a lifetime that an approver has chosen, so that it does not apply to the next answer.
     fn undo_extension(&mut self, now_ns: u64) {
-        self.until_ns = self.until_ns.min(self.first_until_ns.max(now_ns.saturating_add(self.use_ttl_ns)));
+        self.until_ns = self.first_until_ns.max(self.until_ns.min(now_ns.saturating_add(self.use_ttl_ns)));
     }
 }

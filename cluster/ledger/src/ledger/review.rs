@@ -3,8 +3,8 @@
 //!
 //! - The ledger finds the agent's newest approval for the action by the action's digest. If it is
 //!   pending, the action shares it. If it is granted, the action uses it. If it is denied, the
-//!   action is blocked until the approval's expiry time. In every other case (used, expired or
-//!   closed), the action creates a new approval.
+//!   action is blocked until the approval's expiry time. In every other state, the
+//!   action creates a new approval.
 //! - The digest also covers the escalating rules, so an approval survives other changes to the policy.
 //! - Approved targets that cover every cause of the escalation have the effect of an approval, but
 //!   are not used up. An answer for the exact action takes precedence.
@@ -26,14 +26,12 @@ use super::expire::Timer;
 use super::quarantine::Profiles;
 use super::{ExpiredItem, ExpiredKindV1, Ledger};
 use crate::approval::lifecycle::{Input, Rejection};
-use crate::approval::{Approval, ApprovalKey};
+use crate::approval::{Approval, ApprovalKey, SECOND_NS};
 use crate::command::{
     ApprovalChangeV1, ApprovalDecisionV1, DecideV1, EvaluationV1, RecordPosition, Requester, VerdictOrAllow,
 };
 use crate::outcome::{ApprovalResolvedV1, OutcomeV1, ReasonV1};
 use crate::subject::SubjectId;
-
-const SECOND_NS: u64 = 1_000_000_000;
 
 /// The result of checking an action against the stored approvals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,7 +118,7 @@ impl Ledger {
     fn final_answer(&self, decide: &DecideV1, expected: u64, existing: Option<Review>) -> Option<Review> {
         match existing {
             Some(Review::Denied(_)) => return existing,
-            // The caller may not have stored the id of the request that replaced the expected one.
+            // The caller may still name the approval that this one replaced.
             Some(Review::Pending(key) | Review::Approved(key))
                 if self.approvals.get(&key).is_some_and(|approval| approval.previous == Some(expected)) =>
             {
@@ -255,10 +253,16 @@ impl Ledger {
         self.store_approval(key, opened);
     }
 
-    /// Stores an approval that has not reached its expiry time, and moves its timer to that time.
+    /// Stores an approval that has not reached its expiry time, and moves its timer to that time. The flagged
+    /// messages of its action count as approved unless the approval is taken back.
     fn store_approval(&mut self, key: ApprovalKey, approval: Approval) {
-        if let Some(old_until_ns) = self.approvals.get(&key).map(|old| old.until_ns) {
+        use ApprovalState::{Approved, Cancelled, Denied, Pending};
+
+        if let Some((old_state, old_until_ns)) = self.approvals.get(&key).map(|old| (old.state, old.until_ns)) {
             self.cancel_timer(old_until_ns, Timer::Approval(key));
+            if matches!((old_state, approval.state), (_, Approved) | (Approved, Pending | Denied | Cancelled)) {
+                self.sessions.set_approved(&approval.session_key(), approval.digest, approval.state == Approved);
+            }
         }
         self.set_timer(approval.until_ns, Timer::Approval(key));
         self.approvals.insert(key, approval);
@@ -287,9 +291,6 @@ impl Ledger {
             return OutcomeV1::Stale(stale);
         }
 
-        if (old_state == ApprovalState::Approved) != (approval.state == ApprovalState::Approved) {
-            self.sessions.set_approved(&approval.session_key(), approval.digest, event == ApprovalEvent::Approved);
-        }
         if event == ApprovalEvent::Denied && old_state != ApprovalState::Denied && !approval.by_business_rule {
             self.count_denial(&approval);
         }

@@ -334,15 +334,17 @@ fn a_late_answer_leaves_time_to_use_the_approval_and_an_approver_can_choose_that
 
 #[test]
 fn the_lifetime_of_a_withdrawn_answer_does_not_apply_to_the_next_one() {
-    let mut bench = Bench::ready();
-    let (approval, _) = ask(&mut bench, 10);
-    approve_for(&mut bench, approval, "thief", Some(86_400));
-    let revocation = ApprovalChangeV1::WithdrawCredential(credential_hash("thief"));
-    bench.apply(HeaderV1::DecideApproval(bench.change_approval(approval, revocation)));
-    approve_for(&mut bench, approval, "ann", None);
+    for (ttl_s, wait_s, verdict) in [(86_400, 10, Verdict::Escalate), (1, 9, Verdict::Allow)] {
+        let mut bench = Bench::ready();
+        let (approval, _) = ask(&mut bench, 10);
+        approve_for(&mut bench, approval, "thief", Some(ttl_s));
+        let revocation = ApprovalChangeV1::WithdrawCredential(credential_hash("thief"));
+        bench.apply(HeaderV1::DecideApproval(bench.change_approval(approval, revocation)));
+        approve_for(&mut bench, approval, "ann", None);
 
-    bench.now_ns += 10 * SECOND_NS;
-    assert_eq!(ask(&mut bench, 10).1, Verdict::Escalate);
+        bench.now_ns += wait_s * SECOND_NS;
+        assert_eq!(ask(&mut bench, 10).1, verdict, "{ttl_s}");
+    }
 }
 
 #[test]
