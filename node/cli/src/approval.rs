@@ -19,6 +19,7 @@ use crate::output::{self, Format};
 use crate::time_args::{self, format_time};
 
 mod confirm;
+mod target_text;
 mod targets;
 
 /// Replaces a value whose audit record cannot be read.
@@ -49,7 +50,7 @@ pub enum ApprovalCommand {
         If a user's action needs approval because of an address, such as a payee that the user did not write, \
         --remember makes the address an approved target for 90 days, for the same agent, user and tool.\n\n\
         With --always, all causes of the request become approved targets, such as reading one file. This also works \
-        after the coding agent's own prompt has closed the request. To see the targets first, run `nethical approval \
+        after you have answered the coding agent's own prompt. To see the targets first, run `nethical approval \
         show`.\n\n\
         Until the agent has used the approval, you can take it back with `nethical approval withdraw` or `deny`.\n\n\
         Examples:\n  nethical approval approve 3.1.42 --approver ann --reason 'agreed with the customer'\n  \
@@ -255,10 +256,10 @@ fn show(view: &ApprovalView, format: Format) -> anyhow::Result<()> {
     }
     if let Some(scope) = &view.scope {
         if view.state == ApprovalState::Pending && view.addresses_to_remember().next().is_some() {
-            let addresses = targets::describe_targets(view.addresses_to_remember(), scope);
+            let addresses = target_text::describe_targets(view.addresses_to_remember(), scope);
             table.add_row(row!["--remember covers", addresses]);
         }
-        table.add_row(row!["--always covers", targets::describe_targets(&view.targets, scope)]);
+        table.add_row(row!["--always covers", target_text::describe_targets(&view.targets, scope)]);
     }
     for (name, id) in [("decided in", view.decided_in), ("ended in", view.ended_in)] {
         if let Some(id) = id {
@@ -311,6 +312,9 @@ fn report_answer(view: &ApprovalView, answer: Answer, format: Format) -> anyhow:
         line += &format!("; the request is pending, and waits for {}", view.waiting_for.iter().join(" and "));
     } else if answer == Answer::Withdraw || !matches!(view.state, ApprovalState::Approved | ApprovalState::Denied) {
         line += &format!("; the request is {}", view.state.as_str());
+    }
+    if answer == Answer::ApproveAndRemember && view.replayed {
+        line += "; nothing was remembered now, so use --always for that";
     }
     output::print_line(&line)?;
     view.remembered.iter().try_for_each(targets::print_approved)

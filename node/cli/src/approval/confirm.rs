@@ -3,7 +3,7 @@
 use nethical_protocol::api::{ApprovalView, GetApproval, Operation};
 use nethical_protocol::ids::DecisionId;
 
-use super::targets::describe_targets;
+use super::target_text::describe_targets;
 use crate::connect::endpoint::EndpointArgs;
 
 /// The ways to answer an approval request.
