@@ -42,7 +42,8 @@ pub async fn identify(server: &HttpServer, route: &Route, request: &Parts) -> Re
 
     // A node that is out of contact can verify no credential. Without this step, an administrator's
     // request would fail before it reaches the read barrier, and with a different error.
-    let is_administrative = !matches!(route.permission, None | Some(Permission::Decide | Permission::Assert));
+    let is_administrative = !matches!(route.permission, None | Some(Permission::Decide | Permission::Assert))
+        || route.availability == Availability::Outage;
     if is_administrative && route.availability != Availability::Recovery {
         server.service.restore_contact().await?;
     }
