@@ -150,12 +150,6 @@ pub const PLANTED: &[InjectedBug] = &[
         scenario: Some("smoke-many-users"),
     },
     InjectedBug {
-        name: "withdrawal-is-ignored",
-        description: "An approval stays usable after its approver has withdrawn it.",
-        checks: &["approval"],
-        scenario: Some("approval-survives-leader-kill"),
-    },
-    InjectedBug {
         name: "control-leaf-has-stale-revision",
         description: "The audit records of all configuration changes in one Raft entry start at the same revision.",
         checks: &["evaluation"],

@@ -88,12 +88,21 @@ fn check_log(
 ) -> Vec<String> {
     let mut approvals = Approvals::new();
     let mut violations = Vec::new();
+    // An approval that ends as a side effect is no longer pending, although its record comes later.
+    let mut ended_early = BTreeSet::new();
+    for leaf in &log.leaves {
+        if let LeafEvent::ApprovalDecided(approval_leaf) = &leaf.event
+            && is_side_effect(approval_leaf)
+        {
+            ended_early.insert(approval_leaf.decision_leaf_index);
+        }
+    }
     let mut decisions = input.decisions(log).peekable();
     for leaf in &log.leaves {
         let violation = match &leaf.event {
             LeafEvent::Decision(_) => {
                 let decision = decisions.next_if(|recorded| recorded.leaf.leaf_index == leaf.leaf_index);
-                decision.and_then(|recorded| apply_decision(&mut approvals, recorded))
+                decision.and_then(|recorded| apply_decision(&mut approvals, &ended_early, recorded))
             }
             LeafEvent::ApprovalDecided(approval_leaf) => {
                 let id =
@@ -108,6 +117,13 @@ fn check_log(
     violations
 }
 
+/// Returns `true` if an erasure or a changed call may have ended the approval. The record then follows in the
+/// next log entry, which may be after the expiry time.
+fn is_side_effect(approval_leaf: &ApprovalLeaf) -> bool {
+    let event = ApprovalEvent::ALL[usize::from(approval_leaf.event)];
+    matches!(event, ApprovalEvent::Closed | ApprovalEvent::Cancelled) && approval_leaf.approver.is_none()
+}
+
 /// Updates `approvals` with a recorded transition. Returns a message if it is invalid.
 fn apply_resolution(approvals: &mut Approvals<'_>, approval_leaf: &ApprovalLeaf, now_ns: u64) -> Option<String> {
     let id = approval_leaf.decision_leaf_index;
@@ -116,9 +132,8 @@ fn apply_resolution(approvals: &mut Approvals<'_>, approval_leaf: &ApprovalLeaf,
     };
     let event = ApprovalEvent::ALL[usize::from(approval_leaf.event)];
     let approver = approval_leaf.approver;
-    // The record of an erasure's effect follows in the next log entry, which may be after the expiry time.
     let is_in_time =
-        event == ApprovalEvent::Closed || (event == ApprovalEvent::Expired) == (now_ns >= approval.until_ns);
+        is_side_effect(approval_leaf) || (event == ApprovalEvent::Expired) == (now_ns >= approval.until_ns);
     let mut is_valid = approval.end.is_none() && is_in_time;
     match event {
         ApprovalEvent::Approved | ApprovalEvent::PartlyApproved => {
@@ -149,15 +164,21 @@ fn apply_resolution(approvals: &mut Approvals<'_>, approval_leaf: &ApprovalLeaf,
 
 /// Records in `approvals` the approval that a decision creates or uses. Returns a message if the
 /// decision is a violation.
-fn apply_decision<'a>(approvals: &mut Approvals<'a>, recorded: RecordedDecision<'a>) -> Option<String> {
+fn apply_decision<'a>(
+    approvals: &mut Approvals<'a>,
+    ended_early: &BTreeSet<u64>,
+    recorded: RecordedDecision<'a>,
+) -> Option<String> {
     let decision = recorded.decision;
     let reason_value = |kind: u8| {
         decision.reasons.iter().find(|(reason_kind, _)| *reason_kind == kind).map(|(_, reason_value)| *reason_value)
     };
     let is_allowed = decision.verdict <= Verdict::Restrict as u8;
     if let Some(until_ns) = reason_value(reason::APPROVAL_OPENED) {
-        let duplicate =
-            approvals.iter().find(|(_, approval)| is_pending_for(approval, &recorded)).map(|(index, _)| *index);
+        let duplicate = approvals
+            .iter()
+            .find(|(index, approval)| is_pending_for(approval, &recorded) && !ended_early.contains(index))
+            .map(|(index, _)| *index);
         let ttl_ns = until_ns.saturating_sub(recorded.leaf.now_ns);
         let (approved_by, denied_by) = Default::default();
         approvals.insert(
