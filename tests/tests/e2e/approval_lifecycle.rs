@@ -135,7 +135,7 @@ fn a_rule_can_require_two_people_other_than_the_requester() {
         let view = shop.change(key, &id, "approve");
         assert!(view["state"] == "pending" && view["waiting_for"][0]["count"] == 1, "{view}");
     }
-    let administrator = shop.key("admin --role tenant_admin");
+    let administrator = shop.key("admin --role tenant-admin");
     let request = br#"{"name": "latecomer", "role": "approver", "tenant": "shop"}"#;
     let (_, created) = shop.cluster.send_as(&administrator, "POST", 1, "/v1/keys", request).expect("a response");
     for key in [&user, &requester, created["key"].as_str().unwrap_or_else(|| panic!("{created}"))] {
@@ -210,8 +210,10 @@ fn revoking_a_key_lists_its_unused_approvals_and_can_withdraw_them() {
     shop.change(created["key"].as_str().expect("a key"), &id, "approve");
 
     let key_id = created["credential"]["id"].as_str().expect("an id");
-    for (option, state) in [("", "removable"), (" --remove-changes", "removed")] {
-        let revocation = shop.run(&format!("key revoke {key_id}{option}"));
+    for (option, expected_code, state) in [("", 10, "removable"), (" --remove-changes", 0, "removed")] {
+        let command = format!("key revoke {key_id}{option}");
+        let (code, revocation) = shop.cluster.cli(1, &Vec::from_iter(command.split(' '))).expect("the command runs");
+        assert_eq!(code, expected_code, "{revocation}");
         let item = &revocation["changes"]["items"][0];
         assert!(item["item"] == format!("approval {id}") && item["state"] == state, "{revocation}");
     }

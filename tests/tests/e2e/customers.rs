@@ -541,16 +541,17 @@ fn an_approver_finds_and_reads_the_requests_of_customers() {
 }
 
 #[test]
-fn an_erased_action_of_a_user_can_only_be_denied() {
+fn an_erased_action_cannot_be_approved_even_after_its_denial_is_withdrawn() {
     let shop = Shop::new(Cluster::start_one_node());
     shop.activate(&RULES.replace(r#"@approvers("managers")"#, ""));
     let asked = shop.decide(&call("Ben", "refund", json!({ "amount": 200 })));
+    let id = asked["decision_id"].as_str().expect("an id");
+    shop.run(&format!("approval deny {id} --approver ann"));
     shop.run("audit erase --tenant shop --person Ben");
+    shop.run(&format!("approval withdraw {id} --approver ann"));
 
     let refused = shop.approve(&shop.key("ben --role approver"), &asked);
-    assert_eq!(refused["code"], "forbidden", "{refused}");
-    let id = asked["decision_id"].as_str().expect("an id");
-    shop.run(&format!("approval deny {id} --approver ben --reason erased"));
+    assert!(refused["code"] == "approval-conflict" && refused.to_string().contains("no longer readable"), "{refused}");
 }
 
 #[test]

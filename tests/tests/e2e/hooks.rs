@@ -188,7 +188,7 @@ fn the_readme_command_lets_coding_agents_work_and_blocks_destructive_calls() {
 }
 
 #[test]
-fn a_result_closes_its_approval_even_if_it_reaches_another_node() {
+fn a_result_confirms_its_approval_even_if_it_reaches_another_node() {
     let cluster = &shared::cluster();
     let send = |node: u16, name: &str| {
         let event = json!({
@@ -203,7 +203,7 @@ fn a_result_closes_its_approval_even_if_it_reaches_another_node() {
     assert_eq!(send(1, "PreToolUse")["hookSpecificOutput"]["permissionDecision"], "ask");
     send(2, "PostToolUse");
     let list = cluster.get(3, "/v1/approvals?tenant=force-pushers").expect("a list");
-    assert_eq!(list["approvals"][0]["state"], "closed", "{list}");
+    assert_eq!(list["approvals"][0]["state"], "confirmed", "{list}");
 }
 
 #[test]

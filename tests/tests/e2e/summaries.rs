@@ -58,15 +58,17 @@ fn an_approval_and_its_entry_have_the_same_summary_until_the_agent_is_erased() {
 fn a_late_answer_is_told_who_answered_what_and_when() {
     let cluster = &with_tenant("answered-late");
     let id = payout(cluster, "answered-late");
-    let first = ok(cluster, &["approval", "approve", &id, "--approver", "ingrid"]);
+    let first = ok(cluster, &["approval", "deny", &id, "--approver", "ingrid"]);
     let answer = format!("/v1/audit/entries/{}", first["decided_in"].as_str().expect("an id"));
     let answer = cluster.get(1, &answer).expect("an entry");
     assert_eq!(first["decided_at_ns"], answer["at_ns"]);
 
-    let (_, late) = cluster.post(2, &format!("/v1/approvals/{id}/deny"), br#"{"approver":"olaf"}"#).expect("an answer");
+    let (_, late) =
+        cluster.post(2, &format!("/v1/approvals/{id}/approve"), br#"{"approver":"olaf"}"#).expect("an answer");
     let at = answer["details"]["at"].as_str().expect("a time");
     assert_eq!(late["code"], "approval-conflict");
-    assert_eq!(late["detail"], format!("the approval was already approved by ingrid at {at}"));
+    let expected = format!("approval {id} was already denied by ingrid at {at};");
+    assert!(late["detail"].as_str().is_some_and(|detail| detail.starts_with(&expected)), "{late}");
 }
 
 #[test]

@@ -143,7 +143,8 @@ fn an_approval_remembers_nothing_by_default_or_when_it_is_repeated() {
 fn approving_one_anonymous_payment_does_not_trust_the_payee_for_other_visitors() {
     let cluster = &Cluster::start_one_node().expect("a cluster");
     let id = pay(cluster, "", ROOFER, 40)["approval"]["id"].take();
-    let (_, refusal) = run(cluster, &format!("approval approve {} --approver ann --remember", text(&id)));
+    let refusal =
+        post(cluster, &cluster.token(), &format!("/v1/approvals/{}/approve", text(&id)), &json!({ "remember": true }));
     assert!(refusal.to_string().contains("no user or no address"), "{refusal}");
     assert_eq!(pay(cluster, "", ROOFER, 40)["verdict"], "escalate");
 }
@@ -213,7 +214,13 @@ fn revoking_a_credential_reports_and_removes_only_its_own_targets() {
     always_allow(cluster, &pay(cluster, "ben", ROOFER, 40));
     let stolen = ok(cluster, "key create max --role approver --tenant default");
     let asked = pay(cluster, "ben", STRANGER, 40);
-    post(cluster, text(&stolen["key"]), &format!("/v1/approvals/{}/approve", text(&asked["decision_id"])), &json!({}));
+    post(
+        cluster,
+        text(&stolen["key"]),
+        &format!("/v1/approvals/{}/approve", text(&asked["decision_id"])),
+        &json!({ "remember": true }),
+    );
+    assert_eq!(pay(cluster, "ben", STRANGER, 40)["verdict"], "allow");
 
     let id = text(&stolen["credential"]["id"]);
     let (code, revocation) = run(cluster, &format!("key revoke {id}"));
@@ -237,13 +244,16 @@ fn a_target_from_a_closed_prompt_covers_only_its_agent_workspace_danger_and_obje
     };
     let hook_response = hook("PreToolUse").to_string();
     hook("PostToolUse");
-    let closed = ok(cluster, "approval list --state closed");
+    let closed = ok(cluster, "approval list --state confirmed");
     let id = text(&closed["approvals"][0]["id"]);
     assert!(hook_response.contains(&format!("nethical approval approve {id} --always")), "{hook_response}");
 
     let created = ok(cluster, &format!("approval approve {id} --always"))["targets"][0].take();
     assert_eq!(created["approver"], "developer");
-    let target = json!({ "danger": "reads_secrets", "object": "/home/dev/shop/.env", "is_exact_call": false });
+    let may_vary = ["the command or tool, if it is local and unprivileged", "the content at this path"];
+    let target = json!({
+        "danger": "reads_secrets", "object": "/home/dev/shop/.env", "is_exact_call": false, "may_vary": may_vary,
+    });
     assert_eq!((&created["target"], text(&created["scope"]["workspace"])), (&target, SHOP));
     let coding_agent = text(&created["scope"]["agent"]);
     assert_eq!(shell(cluster, coding_agent, SHOP, "head -n 3 ./.env")["verdict"], "allow");
@@ -257,6 +267,8 @@ fn a_target_from_a_closed_prompt_covers_only_its_agent_workspace_danger_and_obje
         (coding_agent, SHOP, "cat ~/.ssh/id_rsa .env"),
         (coding_agent, SHOP, "cat .env; gh auth token"),
         (coding_agent, SHOP, "rm .env"),
+        (coding_agent, SHOP, "sudo cat .env"),
+        (coding_agent, SHOP, "ssh prod cat /home/dev/shop/.env"),
     ] {
         assert_eq!(shell(cluster, agent, directory, command)["verdict"], "escalate", "{command} in {directory}");
     }

@@ -43,7 +43,7 @@ pub(super) fn eligible_for(
             let is_valid = if rule.cluster_groups.contains(group) { !is_tenant_created } else { predates_escalation };
             is_valid && membership.groups.contains(group)
         };
-        // A tenant's administrator could otherwise be both of the people whom the cluster's rule requires.
+        // Otherwise, a tenant administrator could create keys and count as several approvers.
         let is_independent =
             if rule.rule.starts_with(TENANT_PREFIX) { predates_escalation } else { !is_tenant_created };
         let counts = if rule.groups.is_empty() { is_independent } else { rule.groups.iter().any(is_member) };

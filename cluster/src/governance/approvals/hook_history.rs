@@ -1,7 +1,7 @@
 //! Keeps a history of the tool calls that coding agent hooks have submitted for a decision.
 //!
-//! The history has two uses. It shows how the user answered the agent's own prompt: the tool has
-//! run, or the user has entered a new prompt without a result of the tool before it. It also detects that a tool ran without a
+//! The history has two uses. It shows how the user answered the agent's own prompt: a tool result
+//! means yes, and a new prompt without one means no. It also detects that a tool ran without a
 //! decision, which raises an alarm.
 //!
 //! The leader of the agent's partition keeps the history in memory, so the events of a session may
@@ -161,8 +161,8 @@ impl HookHistory {
         self.entries.iter().rev().any(|entry| entry.session == session && entry.call == call)
     }
 
-    /// Removes the pending approvals from the entries for which `change_for` returns a change, and returns them
-    /// with that change.
+    /// Returns the pending approvals of the entries for which `change_for` returns a change, each with that
+    /// change. An entry then forgets its approval, unless that is only declined.
     fn take_pending(
         &mut self,
         change_for: impl Fn(&Entry) -> Option<ApprovalChangeV1>,

@@ -202,7 +202,9 @@ fn conflict(
         (ApprovalState::Pending, ApprovalChangeV1::Approve { .. }) => {
             let required = attributes.map_or(&[][..], |attributes| &attributes.approvers);
             let missing = eligibility::waiting_for(required, approval).iter().join(" and ");
-            format!("approval {id} is pending, but your group has already approved; it is waiting for {missing}")
+            format!(
+                "approval {id} is pending, but the rules that you count for are satisfied; it is waiting for {missing}"
+            )
         }
         (ApprovalState::Pending, _) => format!("approval {id} is pending, and has no answer to withdraw"),
         // The requester is not told who answered.

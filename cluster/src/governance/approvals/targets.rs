@@ -76,6 +76,8 @@ pub async fn approve_action(
     request: ApproveRequest,
 ) -> Result<ApprovalView, Problem> {
     let ApproveRequest { approver, reason, ttl_s, remember } = request;
+    let approver = review::approver_name(&caller, approver)?;
+    check_bytes("reason", &reason, REASON_BYTES_MAX)?;
     review::check_ttl(ttl_s, APPROVAL_TTL_S_MAX)?;
     let approval = review::fetch(&approvals, id).await?;
     if remember {
