@@ -280,7 +280,8 @@ pub struct EntryDetails {
     /// The outcome, whose values depend on the kind of entry:
     ///
     /// - For a reservation: `committed`, `released`, `expired` or `late`.
-    /// - For an approval: `approved`, `denied`, `expired` or `closed`.
+    /// - For an approval: `approved`, `partly-approved`, `denied`, `withdrawn`, `expired`, `cancelled`,
+    ///   `closed`, `confirmed` or `declined`.
     /// - For a hold: the agent's resulting state.
     /// - For a charge: `adjustment` or `usage`.
     /// - For a notice: `approval-expiring`, `limit-80`, `limit-95`, `limit-exhausted`,

@@ -199,7 +199,7 @@ function Request({ approval }: { approval: View }) {
   const action = requestedAction(approval);
   const origin = [!tenant && approval.tenant, approval.agent].filter(Boolean).join(" / ");
   const note = approver ? `reviewed by ${approver}` : withoutPrefix(reasons[0]?.detail ?? "");
-  const needed = stillNeeded(approval);
+  const needed = state === "pending" ? stillNeeded(approval) : "";
   return (
     <div className="request">
       <Harms summary={summary} />
