@@ -50,6 +50,11 @@ pub(super) fn read_all(
     directories: &KnownDirectories,
     find_losses: impl Fn(LocalFactQueries) -> Vec<(Removal, Loss)>,
 ) -> Vec<(ScriptRun, Option<Script>)> {
+    // Creating an analyser is expensive, and most calls run no script.
+    if runs.is_empty() {
+        return Vec::new();
+    }
+
     let mut analyser = ScriptAnalyser::new(workspace.unwrap_or_default(), &home_directories());
     let mut scripts = Vec::new();
     for (index, run) in runs.iter().enumerate() {
