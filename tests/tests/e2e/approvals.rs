@@ -156,7 +156,6 @@ async fn slow_an_approval_survives_its_leader_and_can_be_used_only_once() {
     let approve = ["approval", "approve", &id, "--approver", "ann", "--reason", "agreed"];
     assert_eq!(ok(&cluster, 3, &approve)["state"], "approved");
     assert_eq!(ok(&cluster, 1, &approve)["replayed"], true);
-    assert_eq!(cluster.cli(2, &["approval", "deny", &id, "--approver", "ben"]).expect("it runs").0, 1);
 
     let group = escalated.decision_id.log.group.0;
     let leader = leader_of(&cluster, u64::from(group));
@@ -168,6 +167,7 @@ async fn slow_an_approval_survives_its_leader_and_can_be_used_only_once() {
     assert_eq!((used.verdict, used.approval.map(|of| of.state)), (Verdict::Allow, Some(ApprovalState::Used)));
     let again = decide(&cluster, Protocol::Http, &others, wire_action(5_000)).await;
     assert_eq!(again.approval.map(|of| of.id), Some(again.decision_id), "a new approval is needed");
+    assert_eq!(cluster.cli(others[0], &["approval", "deny", &id, "--approver", "ben"]).expect("it runs").0, 1);
     let shown = ok(&cluster, others[0], &["approval", "show", &id]);
     assert_eq!(
         (&shown["state"], &shown["approver"], &shown["reason"]),
