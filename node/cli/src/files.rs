@@ -1,6 +1,6 @@
-//! Helpers for reading the input of commands, and for atomically replacing small files.
+//! Helpers for reading the input of commands, and for locking and atomically replacing small files.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -87,11 +87,63 @@ pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     PathBuf::from(name)
 }
 
+/// An exclusive advisory lock on a file (`flock`), which is released when this value is dropped.
+///
+/// Closing a locked file does not reliably release its lock. If another thread is starting a child
+/// process, the child shares the open file, and so the lock, between `fork` and `exec`.
+#[derive(Debug)]
+pub struct FileLock {
+    file: File,
+}
+
+impl FileLock {
+    /// Locks a file, and blocks while another process or thread holds the lock.
+    pub fn acquire(file: File) -> io::Result<Self> {
+        file.lock()?;
+        Ok(Self { file })
+    }
+
+    /// Locks a file, or returns `None` if another process or thread holds the lock.
+    pub fn try_acquire(file: File) -> io::Result<Option<Self>> {
+        match file.try_lock() {
+            Ok(()) => Ok(Some(Self { file })),
+            Err(TryLockError::WouldBlock) => Ok(None),
+            Err(TryLockError::Error(error)) => Err(error),
+        }
+    }
+
+    /// Returns the locked file.
+    pub fn file(&self) -> &File {
+        &self.file
+    }
+}
+
+impl Drop for FileLock {
+    fn drop(&mut self) {
+        // If this fails, the lock is still released when the last descriptor is closed.
+        let _ = self.file.unlock();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::{PermissionsExt, symlink};
 
     use super::*;
+
+    #[test]
+    fn a_dropped_lock_is_free_although_a_child_process_still_shares_its_file() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let try_acquire = || FileLock::try_acquire(file.reopen().expect("opened")).expect("no I/O error");
+        let lock = try_acquire().expect("the lock is free");
+        // A duplicate descriptor shares the lock in the same way as one that is inherited through `fork`.
+        let _inherited = lock.file().try_clone().expect("duplicated");
+        assert!(try_acquire().is_none());
+
+        drop(lock);
+
+        assert!(try_acquire().is_some());
+    }
 
     #[test]
     fn a_byte_order_mark_is_not_part_of_the_input() {

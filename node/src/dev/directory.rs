@@ -1,14 +1,15 @@
 //! Locks the directory of a development cluster, and checks that its ports are free.
 #![allow(clippy::disallowed_methods, reason = "the development cluster's directory is not a node's data")]
 
-use std::fs::{File, OpenOptions};
-use std::io::{Read, Write};
+use std::fs::OpenOptions;
+use std::io::Write;
 use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
 use nethical_cli::connect::local::{LOCK_FILE, TOKEN_FILE, read_admin_token};
+use nethical_cli::files::FileLock;
 use nethical_cli::output::{Exit, exit_error};
 
 use super::NodeLayout;
@@ -19,14 +20,7 @@ use crate::files::{new_admin_token, write_atomically};
 #[derive(Debug)]
 pub struct DevDirectory {
     dir: PathBuf,
-    lock: File,
-}
-
-impl Drop for DevDirectory {
-    fn drop(&mut self) {
-        // Closing the file is not enough: a child process shares the lock between `fork` and `exec`.
-        let _ = self.lock.unlock();
-    }
+    _lock: FileLock,
 }
 
 impl DevDirectory {
@@ -36,20 +30,19 @@ impl DevDirectory {
         let dir = dir.canonicalize().with_context(|| format!("resolving {}", dir.display()))?;
         let path = dir.join(LOCK_FILE);
         let lock = OpenOptions::new().create(true).truncate(false).read(true).write(true).open(&path);
-        let mut lock = lock.with_context(|| format!("opening {}", path.display()))?;
-        if lock.try_lock().is_err() {
-            let mut holder = String::new();
-            lock.read_to_string(&mut holder).context("reading the lock file")?;
+        let lock = lock.with_context(|| format!("opening {}", path.display()))?;
+        let Some(lock) = FileLock::try_acquire(lock).with_context(|| format!("locking {}", path.display()))? else {
+            let holder = std::fs::read_to_string(&path).context("reading the lock file")?;
             let message = format!(
                 "a cluster is already running in {} (process {}); stop it, or choose another directory with --data",
                 dir.display(),
                 holder.trim()
             );
             return Err(exit_error(Exit::Refused, message));
-        }
-        lock.set_len(0).context("writing the lock file")?;
-        lock.write_all(std::process::id().to_string().as_bytes()).context("writing the lock file")?;
-        Ok(Self { dir, lock })
+        };
+        lock.file().set_len(0).context("writing the lock file")?;
+        lock.file().write_all(std::process::id().to_string().as_bytes()).context("writing the lock file")?;
+        Ok(Self { dir, _lock: lock })
     }
 
     /// Returns the absolute path of the directory.

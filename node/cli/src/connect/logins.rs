@@ -5,7 +5,7 @@
 //! prevents two commands from refreshing a token concurrently, because some identity providers
 //! treat the reuse of a refresh token as theft.
 
-use std::fs::{File, OpenOptions};
+use std::fs::OpenOptions;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::PathBuf;
 
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::connect::layout::config_directory;
 use crate::connect::provider::{Provider, Tokens};
-use crate::files::{read_text_if_exists, replace_durably};
+use crate::files::{FileLock, read_text_if_exists, replace_durably};
 use crate::output::eprint_line;
 use crate::time_args::now_ns;
 
@@ -87,16 +87,15 @@ fn update_logins<T>(change: impl FnOnce(&mut Vec<Login>) -> T) -> anyhow::Result
 }
 
 /// Takes an exclusive lock on the files in [`config_directory`], creating the directory if necessary.
-/// Blocks until the lock is available. Dropping the returned file releases the lock.
-pub fn lock() -> anyhow::Result<File> {
+/// Blocks until the lock is available.
+pub fn lock() -> anyhow::Result<FileLock> {
     let directory = config_directory()?;
     let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory);
     created.with_context(|| format!("creating {}", directory.display()))?;
     let path = directory.join("logins.lock");
     let file = OpenOptions::new().create(true).append(true).mode(0o600).open(&path);
     let file = file.with_context(|| format!("opening {}", path.display()))?;
-    file.lock().with_context(|| format!("locking {}", path.display()))?;
-    Ok(file)
+    FileLock::acquire(file).with_context(|| format!("locking {}", path.display()))
 }
 
 /// Stores a login, replacing earlier logins for the same nodes. Returns the path of the logins

@@ -4,7 +4,7 @@
 //! Every write is durable when the call returns. A witness that lost a signed checkpoint could
 //! later sign a conflicting history.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -16,7 +16,7 @@ use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::note::cosign::Cosigner;
 use nethical_audit::witness::CosignedTree;
 
-use crate::files::{read_text_if_exists, replace_durably};
+use crate::files::{FileLock, read_text_if_exists, replace_durably};
 use crate::output::{Exit, exit_error};
 
 /// Name of the key file. Its first line is the key's name, and its second line is the private key
@@ -28,7 +28,7 @@ const NAME_DEFAULT: &str = "nethical-witness";
 /// A witness's data directory, locked exclusively by this process.
 pub struct WitnessDirectory {
     dir: PathBuf,
-    _lock: File,
+    _lock: FileLock,
 }
 
 impl WitnessDirectory {
@@ -39,17 +39,13 @@ impl WitnessDirectory {
         let path = dir.join("lock");
         let lock = OpenOptions::new().write(true).create(true).truncate(false).open(&path);
         let lock = lock.with_context(|| format!("opening {}", path.display()))?;
-        let in_use_error = || {
-            exit_error(
-                Exit::Refused,
-                format!(
-                    "another process is using {} as its witness data directory; stop \
-            that process, or choose another --data",
-                    dir.display()
-                ),
-            )
+        let Some(lock) = FileLock::try_acquire(lock).with_context(|| format!("locking {}", path.display()))? else {
+            let message = format!(
+                "another process is using {} as its witness data directory; stop that process, or choose another --data",
+                dir.display()
+            );
+            return Err(exit_error(Exit::Refused, message));
         };
-        lock.try_lock().map_err(|_| in_use_error())?;
         Ok(Self { dir: dir.to_owned(), _lock: lock })
     }
 

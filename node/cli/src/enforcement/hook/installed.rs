@@ -1,7 +1,7 @@
 //! Reads and writes the profile together with its list of installed hooks, and detects when a hook
 //! is removed from its agent's settings.
 
-use std::fs::{DirBuilder, File, OpenOptions};
+use std::fs::{DirBuilder, OpenOptions};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use super::sandbox::EnabledSandbox;
 use super::settings;
 use crate::connect::layout::Layout;
 use crate::connect::profile::{self, Profile};
-use crate::files::replace_durably;
+use crate::files::{FileLock, replace_durably};
 
 /// Interval between checks of the settings files.
 const WATCH_INTERVAL: Duration = Duration::from_secs(5);
@@ -137,15 +137,13 @@ pub fn lock_path(layout: &Layout) -> PathBuf {
 }
 
 /// Waits for an exclusive lock on an installation, creating the profile's directory if necessary.
-/// Dropping the returned file releases the lock.
-pub fn lock(layout: &Layout) -> anyhow::Result<File> {
+pub fn lock(layout: &Layout) -> anyhow::Result<FileLock> {
     let path = lock_path(layout);
-    let acquire = || -> std::io::Result<File> {
+    let acquire = || -> std::io::Result<FileLock> {
         let mode = if layout.is_system { 0o755 } else { 0o700 };
         DirBuilder::new().recursive(true).mode(mode).create(path.parent().unwrap_or(&path))?;
         let file = OpenOptions::new().create(true).append(true).mode(0o600).open(&path)?;
-        file.lock()?;
-        Ok(file)
+        FileLock::acquire(file)
     };
     acquire().with_context(|| format!("locking {}", path.display()))
 }

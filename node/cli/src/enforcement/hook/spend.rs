@@ -9,7 +9,7 @@
 //! nothing twice. The user is told once per session about anything that cannot be counted.
 
 use std::collections::BTreeMap;
-use std::fs::{DirBuilder, File, TryLockError};
+use std::fs::{DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -28,7 +28,7 @@ use nethical_protocol::request::Mode;
 use super::client::HookClient;
 use super::coding_agent::CodingAgent;
 use super::event::Event;
-use crate::files::replace_durably;
+use crate::files::{FileLock, replace_durably};
 
 mod claude_code;
 mod codex;
@@ -191,18 +191,15 @@ impl Meter {
         let directory = self.state_path.parent().unwrap_or(&self.state_path);
         let context = || format!("writing to {}", directory.display());
         DirBuilder::new().recursive(true).mode(0o700).create(directory).with_context(context)?;
-        let lock = File::create(self.state_path.with_extension("lock")).with_context(context)?;
         let deadline = Instant::now() + lock_timeout;
-        loop {
-            match lock.try_lock() {
-                Ok(()) => break,
-                Err(TryLockError::WouldBlock) => {
-                    anyhow::ensure!(Instant::now() < deadline, "another hook is still reading the transcript");
-                    std::thread::sleep(Duration::from_millis(5));
-                }
-                Err(TryLockError::Error(error)) => return Err(error).with_context(context),
+        let _lock = loop {
+            let file = File::create(self.state_path.with_extension("lock")).with_context(context)?;
+            if let Some(lock) = FileLock::try_acquire(file).with_context(context)? {
+                break lock;
             }
-        }
+            anyhow::ensure!(Instant::now() < deadline, "another hook is still reading the transcript");
+            std::thread::sleep(Duration::from_millis(5));
+        };
 
         let old = std::fs::read(&self.state_path).unwrap_or_default();
         if old.is_empty() {
