@@ -200,7 +200,7 @@ fn submit(bench: &mut Bench, approvals: &mut Vec<ModelApproval>, step: Step) {
     let live = newest.filter(|at| approvals[*at].is_live(now_ns));
     let state = live.map(|at| approvals[at].state(now_ns));
     let mut decide = escalation(bench, AGENTS[agent], action, ttl_s);
-    decide.review.expected = newest.filter(|_| expects).map(|at| approvals[at].leaf_index);
+    decide.review.expected = if expects { newest.map(|at| approvals[at].leaf_index) } else { None };
     let has_final_answer = decide.review.expected.is_some() && live.is_none();
 
     let leaf_index = bench.ledger.leaf_count();
@@ -219,7 +219,9 @@ fn submit(bench: &mut Bench, approvals: &mut Vec<ModelApproval>, step: Step) {
         "{decided:?}"
     );
 
-    if let Some(at) = live.filter(|_| expected == Verdict::Allow) {
+    if expected == Verdict::Allow
+        && let Some(at) = live
+    {
         approvals[at].finish(ApprovalState::Used, now_ns);
     }
     if is_opened {

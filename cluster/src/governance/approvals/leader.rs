@@ -165,11 +165,13 @@ async fn escalated_leaf(
 /// Describes who caused an approval's current state and when, as in ` by ann at 2027-01-08T10:00:00Z`. The
 /// text is empty for a pending approval, and omits what cannot be read.
 async fn latest_transition(approvals: &Approvals, id: DecisionId, approval: &Approval) -> String {
+    if approval.state == ApprovalState::Pending {
+        return String::new();
+    }
+
     // The latest transition of a denied approval may be the withdrawal of another denial.
     let leaf_index = approval.denial().map(|denial| denial.leaf_index).or(approval.last_leaf_index);
-    let Some(leaf_index) = leaf_index.filter(|_| approval.state != ApprovalState::Pending) else {
-        return String::new();
-    };
+    let Some(leaf_index) = leaf_index else { return String::new() };
     let record_id = approvals.topology.latest().decision_id(id.log.group, leaf_index);
     let Some(record) = read_one(&approvals.reader, record_id).await else { return String::new() };
     let time = rfc3339(record.leaf.now_ns);

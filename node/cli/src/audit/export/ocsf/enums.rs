@@ -85,7 +85,11 @@ pub fn verdict_outcome(verdict: Verdict) -> (EnumValue, EnumValue) {
 /// Returns the `action_id` and `disposition_id` for an entry in which a person approved or denied
 /// an action. Returns `None` for any other entry.
 pub fn approval_outcome(entry: &EntryView) -> Option<(EnumValue, EnumValue)> {
-    let outcome = entry.details.outcome.as_deref().filter(|_| entry.kind == "approval-decided")?;
+    if entry.kind != "approval-decided" {
+        return None;
+    }
+
+    let outcome = entry.details.outcome.as_deref()?;
     match ApprovalEvent::from_word(outcome)? {
         ApprovalEvent::Approved | ApprovalEvent::PartlyApproved | ApprovalEvent::Confirmed => {
             Some((enum_value(1, "Allowed"), enum_value(8, "Approved")))
