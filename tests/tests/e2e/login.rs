@@ -75,7 +75,9 @@ impl Person<'_> {
     /// Logs in with a browser on the same host.
     fn log_in_here(&self) -> (i32, Value) {
         let browser = self.home.path().join("browser");
-        let text = format!("#!/bin/sh\nexec node '{}' browse \"$1\"\n", script().display());
+        // The browser gets a file that redirects to the login page.
+        let read_url = r#"sed -n 's/.*href="\(.*\)".*/\1/; s/&amp;/\&/gp' "${1#file://}""#;
+        let text = format!("#!/bin/sh\nexec node '{}' browse \"$({read_url})\"\n", script().display());
         std::fs::write(&browser, text).expect("a script");
         std::fs::set_permissions(&browser, std::fs::Permissions::from_mode(0o700)).expect("a script");
         let output = self.command(&["auth", "login"]).env("BROWSER", &browser).output().expect("it runs");

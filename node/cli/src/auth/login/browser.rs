@@ -13,6 +13,10 @@ use reqwest::Url;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
+use crate::connect::layout::config_directory;
+use crate::connect::logins;
+use crate::files::replace_durably;
+use crate::output::eprint_line;
 use crate::serve::{Response, respond, serve};
 
 /// How long to wait for the user to log in.
@@ -23,6 +27,8 @@ const CONNECTIONS_MAX: usize = 64;
 /// The HTML page that the browser shows after the login.
 const DONE_PAGE: &str =
     "<!doctype html><title>Nethical</title><p>Done. You can close this page and return to the terminal.";
+/// The file in the configuration directory that redirects the browser to the latest login URL.
+const REDIRECT_FILE: &str = "login.html";
 /// The path of the OAuth redirect URI.
 const CALLBACK_PATH: &str = "/callback";
 
@@ -34,12 +40,40 @@ pub fn is_available() -> bool {
     !is_remote && (nethical_platform::IS_MACOS || ["BROWSER", "DISPLAY", "WAYLAND_DISPLAY"].into_iter().any(is_set))
 }
 
-/// Opens a URL in the browser. Failures are ignored because callers also print the URL.
+/// Opens a URL in the browser. A failure is only a warning, because callers also print the URL.
+///
+/// All users of a machine can read a process's arguments, and a login URL contains a secret. The
+/// browser therefore gets the path of a private file that redirects to the URL, as in Jupyter.
 pub fn open(url: &str) {
+    if let Err(error) = open_through_file(url) {
+        eprint_line(&format!("warning: cannot open your browser ({error:#}); open the link yourself"));
+    }
+}
+
+fn open_through_file(url: &str) -> anyhow::Result<()> {
+    // The sandboxes of coding agents hide this directory.
+    let path = config_directory()?.join(REDIRECT_FILE);
+    let _lock = logins::lock()?;
+    replace_durably(&path, redirect_page(url).as_bytes(), 0o600)
+        .with_context(|| format!("writing {}", path.display()))?;
+
     let configured = std::env::var("BROWSER").ok().filter(|browser| !browser.is_empty());
     let default_program = if nethical_platform::IS_MACOS { "open" } else { "xdg-open" };
-    let mut command = Command::new(configured.as_deref().unwrap_or(default_program));
-    let _ = command.arg(url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+    let program = configured.as_deref().unwrap_or(default_program);
+    let file_url = Url::from_file_path(&path).expect("the configuration directory is absolute");
+    let mut command = Command::new(program);
+    command.arg(file_url.as_str()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    command.spawn().with_context(|| format!("starting {program}"))?;
+    Ok(())
+}
+
+/// Returns an HTML page that redirects to `url`.
+fn redirect_page(url: &str) -> String {
+    let url = url.replace('&', "&amp;").replace('"', "&quot;");
+    format!(
+        "<!doctype html><title>Nethical</title><meta http-equiv=\"refresh\" content=\"0;url={url}\">\
+         <p><a href=\"{url}\">Continue to the login page</a>\n"
+    )
 }
 
 /// A loopback listener that the identity provider redirects the browser to after the login.
