@@ -29,7 +29,6 @@ use nethical_os::notification_sender::RealNotificationSender;
 use nethical_os::presence::PresenceTable;
 use nethical_os::quic::{NetworkStack, QuicOptions, QuicPeerTransport, find_duplicate};
 use nethical_os::sled::SledKv;
-use nethical_os::socket::bind_tcp;
 use nethical_policy::default_bundle_text;
 use nethical_protocol::topology::{Addresses, Member, Topology};
 use nethical_raft::group::Timing;
@@ -195,8 +194,12 @@ async fn serve_in_scope(
     // Compare the configuration with the data directory first. If the cluster name or node id is
     // wrong, loading the keys and certificates would fail too, but with a less clear error.
     let bootstrap_record = bootstrap::check_compatibility(&disk, &options).await.map_err(refusal_error)?;
-    let listener =
-        bind_tcp(config.http_listen).with_context(|| format!("binding the HTTP listener to {}", config.http_listen))?;
+    let sockets = listeners::Sockets::bind(config)?;
+    if options.public_url.is_empty()
+        && let Some(url) = sockets.console_url()
+    {
+        url.clone_into(&mut options.public_url);
+    }
     let (keyring, keyring_file) = open_keyring(config)?;
     bootstrap::check_cluster_id(&disk, &keyring).await.map_err(refusal_error)?;
     let ca = Ca::for_peers(&keyring);
@@ -238,7 +241,7 @@ async fn serve_in_scope(
 
     let (stopping, stop) = watch::channel(false);
     let bans = listeners::build_bans(config, &handles);
-    let listeners = listeners::open(config, scope, listener, &handles, stop, &bans, listener_tls).await?;
+    let listeners = listeners::open(config, scope, sockets, &handles, stop, &bans, listener_tls).await?;
     scope.spawn(maintenance::watch_disk_space(ballast, handles.host_status.clone(), config.node));
     scope.spawn(ledger_metrics::update(handles.stats.clone()));
     scope.spawn(ledger_metrics::update_tables(handles.stats.clone()));

@@ -129,6 +129,9 @@ fn check_conflicts(config: &NodeConfig, effective: &[Setting], problems: &mut Ve
     if config.quic_listen == config.peer_listen {
         add_problem(Severity::Error, "listen.peer", "listen.quic and listen.peer are the same address");
     }
+    if config.console_listen.is_some_and(|address| !address.ip().is_loopback() || !config.has_http_tls) {
+        add_problem(Severity::Error, "listen.console", "this setting requires a loopback address and tls.http = true");
+    }
     if config.has_http_tls && find(effective, "tls.http_cert").is_some() != find(effective, "tls.http_key").is_some() {
         add_problem(Severity::Error, "tls.http", "set both tls.http_cert and tls.http_key, or neither");
     }

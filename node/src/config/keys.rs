@@ -211,6 +211,9 @@ declare_settings! {
     health_listen: Option<SocketAddr> = "listen.health", ListenAddress, OPTIONAL,
         "Address of an optional listener that serves only /livez, /readyz and /metrics, so that health checks do not \
         queue behind client traffic.";
+    console_listen: Option<SocketAddr> = "listen.console", ListenAddress, OPTIONAL,
+        "Loopback address of an optional plaintext listener for the console, for a browser that does not trust the \
+        node's certificate. It accepts only login links. Port 0 selects a free port. Set by `nethical hook install`.";
     heartbeat_ms: u64 = "raft.heartbeat_ms", Integer(20, 10_000), default("250"),
         "Interval between Raft heartbeats, in milliseconds.";
     election_min_ms: u64 = "raft.election_min_ms", Integer(50, 60_000), default("750"),

@@ -25,11 +25,38 @@ use crate::supervisor::TaskSupervisor;
 
 /// Maximum number of connections to the health listener.
 const HEALTH_CONNECTIONS_MAX: usize = 64;
+/// Maximum number of connections to the console's listener.
+const CONSOLE_CONNECTIONS_MAX: usize = 128;
 /// Number of file descriptors reserved for log files, segment files and connections to other nodes.
 const FILES_RESERVED: usize = 2_048;
 
 /// Handle of the task that runs a listener.
 pub type ListenerTask = tokio::task::JoinHandle<()>;
+
+/// The TCP sockets of the client listeners. They are bound before the node starts, so that a port in use
+/// is reported early.
+pub struct Sockets {
+    http: TcpListener,
+    console: Option<(TcpListener, http::LoopbackConsole)>,
+}
+
+impl Sockets {
+    /// Binds `listen.http`, and `listen.console` if it is set.
+    pub fn bind(config: &NodeConfig) -> anyhow::Result<Self> {
+        let address = config.http_listen;
+        let http = bind_tcp(address).with_context(|| format!("binding the HTTP listener to {address}"))?;
+        let Some(address) = config.console_listen else { return Ok(Self { http, console: None }) };
+
+        let socket = bind_tcp(address).with_context(|| format!("binding listen.console to {address}"))?;
+        let console = http::LoopbackConsole::new(format!("http://{}", socket.local_addr()?))?;
+        Ok(Self { http, console: Some((socket, console)) })
+    }
+
+    /// Returns the URL of the console's own listener, if it has one.
+    pub fn console_url(&self) -> Option<&str> {
+        self.console.as_ref().map(|(_, console)| console.url.as_str())
+    }
+}
 
 /// Creates the ban list that the listeners enforce. Configured proxies are never banned. In a
 /// development cluster, which has no admin token, loopback addresses are also exempt.
@@ -78,7 +105,7 @@ fn raise_file_limit() -> usize {
 pub async fn open(
     config: &NodeConfig,
     scope: &Scope,
-    listener: TcpListener,
+    sockets: Sockets,
     handles: &NodeHandles,
     stop: StopSignal,
     bans: &Arc<Bans>,
@@ -90,9 +117,11 @@ pub async fn open(
         cluster_keys::register(&handles.cluster_keys, handlers, Ca::successor);
     }));
     let admission = build_admission(config, handles, bans.clone());
+    let (console_socket, loopback_console) = sockets.console.unzip();
     let options = http::Options {
         body_bytes_max: config.body_bytes_max,
         public_url: config.public_url.clone(),
+        loopback_console,
         ..Default::default()
     };
     let cookies = http::Cookies::for_keyring(&handles.keyring.latest().id);
@@ -108,8 +137,16 @@ pub async fn open(
         proxies: config.proxies.as_slice().into(),
         ..Default::default()
     };
-    let serving = listen::serve(listener, routes::router(&http, |_| true), listen_options, scope.clone(), stop.clone());
+    let serving =
+        listen::serve(sockets.http, routes::router(&http, |_| true), listen_options, scope.clone(), stop.clone());
     let mut listeners = vec![scope.spawn(serving)];
+
+    if let Some(socket) = console_socket {
+        let options =
+            listen::Options { name: "console", connections_max: CONSOLE_CONNECTIONS_MAX, ..Default::default() };
+        let serving = listen::serve(socket, routes::router(&http, |_| true), options, scope.clone(), stop.clone());
+        listeners.push(scope.spawn(serving));
+    }
 
     if let Some(address) = config.health_listen {
         let listener = bind_tcp(address).with_context(|| format!("binding listen.health to {address}"))?;

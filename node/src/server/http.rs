@@ -19,6 +19,7 @@ mod feed;
 mod field_validation;
 mod health;
 mod layers;
+mod loopback_console;
 mod mask;
 mod not_found;
 pub(crate) mod openapi;
@@ -36,4 +37,5 @@ mod tests;
 pub(crate) use adapters::hooks::Event as HookEvent;
 
 pub use cookies::Cookies;
+pub use loopback_console::LoopbackConsole;
 pub use state::{HttpServer, Options};

@@ -39,18 +39,20 @@ pub async fn request_login_link(admin: &AdminClient) -> anyhow::Result<LoginLink
     struct Ticket {
         ticket: String,
         expires_in_s: u64,
+        console_url: Option<String>,
     }
     let request =
         admin.request(Method::POST, &["v1", "session", "ticket"], &[]).describe_change("Log in to the console");
-    let Ticket { ticket, expires_in_s } = request.json().await?;
-    Ok(LoginLink { url: format!("{}/login#{ticket}", admin.origin()), expires_in_s })
+    let Ticket { ticket, expires_in_s, console_url } = request.json().await?;
+    let origin = console_url.unwrap_or_else(|| admin.origin());
+    Ok(LoginLink { url: format!("{origin}/login#{ticket}"), expires_in_s })
 }
 
 /// Runs the command.
 pub async fn run(args: ConsoleArgs, format: Format) -> anyhow::Result<()> {
     let link = request_login_link(&args.endpoint.connect()?).await?;
     if !args.print && format == Format::Table && browser::is_available() {
-        eprint_line("opening your browser");
+        eprint_line("opening your browser; if it cannot read the page, paste this link into it");
         browser::open(&link.url);
     }
     format.line(&link, &link.url)

@@ -10,6 +10,7 @@ import {
 import createClient from "openapi-fetch";
 import { parseJson } from "./json";
 import type { components, paths } from "./schema";
+import { fetchWithSession } from "./session";
 
 export type Schemas = components["schemas"];
 
@@ -28,7 +29,7 @@ const READ_TIMEOUT_MS = 20_000;
 async function send(request: Request): Promise<Response> {
   const signal = request.method === "GET" ? AbortSignal.timeout(READ_TIMEOUT_MS) : null;
   try {
-    return await fetch(request, { signal });
+    return await fetchWithSession(request, { signal });
   } catch {
     const outcome = request.method === "GET" ? "" : " The request may or may not have taken effect.";
     throw new ApiError({ detail: `The node at ${location.host} is not responding.${outcome}` });

@@ -1,6 +1,7 @@
 // Subscribes to the node's live feed of decisions over a WebSocket. The connection is closed while the tab is hidden.
 import { useEffect, useState } from "react";
 import { ApiError, type Schemas } from "./client";
+import { sessionProtocols } from "./session";
 
 const RECONNECT_MS = 3_000;
 
@@ -24,7 +25,7 @@ export function useFeed(tenant: string | undefined) {
       if (document.hidden) return;
       const query = tenant ? `?${new URLSearchParams({ tenant })}` : "";
       let problem = { detail: "The live feed was disconnected. Reconnecting automatically." };
-      socket = new WebSocket(`${location.origin.replace("http", "ws")}/v1/feed${query}`);
+      socket = new WebSocket(`${location.origin.replace("http", "ws")}/v1/feed${query}`, sessionProtocols());
       socket.onmessage = (message) => {
         const frame = JSON.parse(message.data);
         if ("detail" in frame) problem = frame;

@@ -6,6 +6,7 @@ import { Link } from "wouter";
 import { api, ok, type Schemas, useRead } from "../api/client";
 import { useFeed } from "../api/feed";
 import { useTenants } from "../api/reads";
+import { sessionToken } from "../api/session";
 import { Badge } from "../components/Badge";
 import { Card, Notice, Page, Snippet } from "../components/Layout";
 import { Failure } from "../components/Loaded";
@@ -75,6 +76,14 @@ export function Snippets() {
   const anonymous = useRead(["anonymous"], () => ok(api.GET("/v1/whoami", { credentials: "omit" })), { every: false });
   const [chosen, first] = [useTenant(), useTenants().data?.[0]?.tenant];
   if (!anonymous.data) return <Failure error={anonymous.error} />;
+  if (sessionToken())
+    return (
+      <Notice tone="note">
+        Run <code>nethical hook install</code> to connect a coding agent. The SDKs and <code>nethical guard</code> need
+        no endpoint or key on this machine, because they read the{" "}
+        <a href="/docs/reference/profile.html">connection profile</a>.
+      </Notice>
+    );
   const needsKey = !anonymous.data.permissions.includes("decide");
   const tenant = chosen ?? (needsKey ? first : "my-team");
   if (!tenant)

@@ -1,7 +1,7 @@
-// The login pages. After a login, the node sets an HttpOnly cookie, and the console itself stores no credential.
+// The login pages. A login creates a session, and the console never stores the credential that it was made with.
 import { useMutation } from "@tanstack/react-query";
 import { lazy, type ReactNode, Suspense, useEffect, useState } from "react";
-import { api, ok, queries, useChange, useRead } from "../api/client";
+import { ApiError, api, ok, queries, useChange, useRead } from "../api/client";
 import { Input, submitted } from "../components/Form";
 import { Notice } from "../components/Layout";
 import { Failure } from "../components/Loaded";
@@ -42,6 +42,8 @@ export function Login() {
   const [isVerifying, setVerifying] = useState(false);
   // Clear the query cache, so that the next user cannot see data that the previous user loaded.
   useEffect(() => queries.removeQueries({ type: "inactive" }), []);
+  // The console port of a laptop node accepts only login links.
+  const needsLink = providers.error instanceof ApiError && providers.error.problem.code === "forbidden";
   return (
     <Centered>
       {wasLoggedIn && <Notice tone="warn">Your login session has ended. Log in again.</Notice>}
@@ -52,26 +54,34 @@ export function Login() {
             Log in with {name}
           </button>
         ))}
-        <Failure error={byIssuer.error ?? providers.error} />
-        <form className="stack" onSubmit={submitted((values) => byKey.mutate(values("key")))}>
-          <Input
-            label="API key"
-            name="key"
-            type="password"
-            required
-            pattern="\s*[!-~]+\s*"
-            placeholder="nth_…"
-            hint={
-              <>
-                Ask your administrator for an API key, or run <code>nethical console</code> to get a login link.
-              </>
-            }
-          />
-          <Failure error={byKey.error} />
-          <button type="submit" className={providers.data?.issuers.length ? undefined : "primary"}>
-            Log in with API key
-          </button>
-        </form>
+        {needsLink ? (
+          <p>
+            Run <code>nethical console</code> in a terminal to get a login link.
+          </p>
+        ) : (
+          <Failure error={byIssuer.error ?? providers.error} />
+        )}
+        {!needsLink && (
+          <form className="stack" onSubmit={submitted((values) => byKey.mutate(values("key")))}>
+            <Input
+              label="API key"
+              name="key"
+              type="password"
+              required
+              pattern="\s*[!-~]+\s*"
+              placeholder="nth_…"
+              hint={
+                <>
+                  Ask your administrator for an API key, or run <code>nethical console</code> to get a login link.
+                </>
+              }
+            />
+            <Failure error={byKey.error} />
+            <button type="submit" className={providers.data?.issuers.length ? undefined : "primary"}>
+              Log in with API key
+            </button>
+          </form>
+        )}
       </div>
       {isVerifying && (
         <Suspense>

@@ -18,6 +18,7 @@ use nethical_protocol::control::caller::{Caller, Permission, Role, forbidden};
 use nethical_protocol::control::{KEY_PREFIX, Proof};
 use nethical_protocol::error::{Class, Code, Problem};
 
+use super::loopback_console;
 use super::state::HttpServer;
 use crate::server::admission::Settings;
 use crate::server::listen::ConnectionInfo;
@@ -39,6 +40,9 @@ const ROUTES_WITHOUT_SESSION: [&str; 1] = ["TailEntries"];
 /// request.
 pub async fn identify(server: &HttpServer, route: &Route, request: &Parts) -> Result<Arc<Caller>, Problem> {
     check_origin(server, request)?;
+    if server.options.loopback_console.is_some() && !has_tls(request) {
+        loopback_console::refuse_credentials(route, &request.headers)?;
+    }
 
     // A node that is out of contact can verify no credential. Without this step, an administrator's
     // request would fail before it reaches the read barrier, and with a different error.
@@ -151,7 +155,7 @@ fn session_secret(server: &HttpServer, route: &Route, request: &Parts) -> Option
     if !may_use_session {
         return None;
     }
-    server.cookies.session(&request.headers)
+    server.session(&request.headers)
 }
 
 /// Returns `true` if the request comes from a reverse proxy that is asking whether to forward a
@@ -175,6 +179,10 @@ pub fn check_permission(
         return Err(forbidden("without a credential, the `Host` header must be localhost or a loopback address"));
     }
     caller.check(permission)
+}
+
+fn has_tls(request: &Parts) -> bool {
+    request.extensions.get::<ConnectionInfo>().is_some_and(|connection_info| connection_info.has_tls)
 }
 
 fn certificate_names(request: &Parts) -> &[String] {
@@ -233,8 +241,7 @@ fn check_origin(server: &HttpServer, request: &Parts) -> Result<(), Problem> {
     // The public host has only the origin above, even if its proxy does not report the scheme.
     let is_public_host =
         public_url.and_then(|url| url.split_once("://")).is_some_and(|(_, public)| public.eq_ignore_ascii_case(host));
-    let has_tls = request.extensions.get::<ConnectionInfo>().is_some_and(|connection_info| connection_info.has_tls);
-    let node_origin = format!("{}://{host}", client_scheme(has_tls, &request.headers));
+    let node_origin = format!("{}://{host}", client_scheme(has_tls(request), &request.headers));
     if !is_public_host && node_origin.eq_ignore_ascii_case(origin) {
         return Ok(());
     }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use axum::http::HeaderMap;
-use axum::http::header::{AUTHORIZATION, COOKIE, ORIGIN};
+use axum::http::header::{COOKIE, ORIGIN};
 use cookie::{Cookie, SameSite};
 
 use nethical_protocol::limits::LOGIN_SESSION_LIFETIME_S;
@@ -35,12 +35,6 @@ impl Cookies {
     /// Returns the cookies of the cluster whose keyring has this id.
     pub fn for_keyring(keyring_id: &[u8; 32]) -> Self {
         Self { cluster: hex::encode(&keyring_id[..4]) }
-    }
-
-    /// Returns the secret in the request's login session cookie. Returns `None` if the request has an
-    /// `Authorization` header, because that header takes precedence.
-    pub fn session(&self, headers: &HeaderMap) -> Option<String> {
-        if headers.contains_key(AUTHORIZATION) { None } else { self.get(SESSION, headers) }
     }
 
     /// Returns the value of a request's cookie.

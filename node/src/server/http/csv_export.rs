@@ -190,7 +190,7 @@ impl Export {
         if is_spending {
             page.entries.retain(|entry| !is_backdated_before(entry, query.from_ns.unwrap_or(0)));
         }
-        if call.server.cookies.session(&call.headers).is_some() {
+        if call.server.session(&call.headers).is_some() {
             mask::response(&mut page);
         }
 

@@ -15,6 +15,7 @@ use nethical_protocol::control::caller::Permission;
 
 use super::call::{Call, HandlerResult, Reply};
 use super::endpoint::endpoints;
+use super::loopback_console::WEBSOCKET_PROTOCOL;
 use super::problem::ProblemDocument;
 use super::tail::socket;
 use super::topics::{LiveFeed, Subscription};
@@ -53,9 +54,11 @@ async fn feed(call: Call) -> HandlerResult {
     };
     let reader = Reader { api: call.api, frames };
     let connection_info = call.connection_info;
-    Ok(Reply::from_response(socket::upgrade_in_scope(&connection_info.scope.clone(), upgrade, |socket| {
-        reader.serve(socket, connection_info)
-    })))
+    Ok(Reply::from_response(socket::upgrade_in_scope(
+        &connection_info.scope.clone(),
+        upgrade.protocols([WEBSOCKET_PROTOCOL]),
+        |socket| reader.serve(socket, connection_info),
+    )))
 }
 
 struct Reader {

@@ -91,7 +91,7 @@ async fn execute(mut call: Call, Codec { route, decode, encode }: Codec) -> Hand
     let path = call.params.drain(..).map(|(_, value)| value).collect();
     let parts = RequestParts { path, query: call.uri.query().unwrap_or_default().to_owned(), body: call.body };
     let Served { mut response, freshness } = call.api.call_erased(decode(parts)?).await?;
-    if route.name != RevealEntry::ROUTE.name && call.server.cookies.session(&call.headers).is_some() {
+    if route.name != RevealEntry::ROUTE.name && call.server.session(&call.headers).is_some() {
         mask::response(&mut *response);
     }
 

@@ -22,6 +22,7 @@ use super::authentication;
 use super::call::{Call, HandlerResult, Reply};
 use super::cookies::{LOGIN, SESSION};
 use super::endpoint::endpoints;
+use super::loopback_console::SESSION_HEADER;
 use crate::server::admission::bans::BanReason;
 use crate::server::admission::fair_share::{Permit, holder_key};
 
@@ -82,6 +83,9 @@ struct LoginTicket {
     ticket: String,
     /// Seconds until the ticket expires.
     expires_in_s: u64,
+    /// The URL of the console, if the node serves it on a separate port (`listen.console`).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    console_url: Option<String>,
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -121,12 +125,15 @@ async fn create(call: Call) -> HandlerResult {
     // If an outage has just ended, a credential that was only last known may have got a full session.
     authentication::identify_for_login(&call.server, &credential).await?;
 
-    let cookie = call.server.cookies.set(SESSION, secret, &call.headers);
-    Ok(Reply::json(&WhoAmI::from(&caller))?.header("set-cookie", &cookie))
+    let reply = Reply::json(&WhoAmI::from(&caller))?;
+    Ok(match &call.server.options.loopback_console {
+        Some(console) => reply.header(SESSION_HEADER, &console.session_token(&secret)),
+        None => reply.header("set-cookie", &call.server.cookies.set(SESSION, secret, &call.headers)),
+    })
 }
 
 async fn delete(call: Call) -> HandlerResult {
-    let is_revoked_everywhere = match call.server.cookies.get(SESSION, &call.headers) {
+    let is_revoked_everywhere = match call.server.session(&call.headers) {
         Some(secret) => call.api.service.end_session(&secret).await,
         None => true,
     };
@@ -137,7 +144,8 @@ async fn delete(call: Call) -> HandlerResult {
 
 async fn create_ticket(call: Call) -> HandlerResult {
     let ticket = call.api.service.issue_ticket(&call.caller.credential, required_bearer_token(&call)?);
-    Reply::json(&LoginTicket { ticket, expires_in_s: TICKET_LIFETIME.as_secs() })
+    let console_url = call.server.options.loopback_console.as_ref().map(|console| console.url.clone());
+    Reply::json(&LoginTicket { ticket, expires_in_s: TICKET_LIFETIME.as_secs(), console_url })
 }
 
 fn required_bearer_token(call: &Call) -> Result<String, Problem> {

@@ -3,11 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::http::HeaderMap;
+use axum::http::header::AUTHORIZATION;
+
 use nethical_cluster::runtime::api::Service;
 use nethical_protocol::limits::{BODY_BYTES_DEFAULT, BODY_BYTES_MAX};
 
 use super::adapter_state::AdapterState;
-use super::cookies::Cookies;
+use super::cookies::{Cookies, SESSION};
+use super::loopback_console::LoopbackConsole;
 use super::providers::Providers;
 use super::topics::Topics;
 use crate::server::admission::Admission;
@@ -30,6 +34,8 @@ pub struct Options {
     /// The URL at which users reach the cluster. Browser requests from this origin are accepted
     /// regardless of their `Host` header.
     pub public_url: Option<String>,
+    /// The console's plaintext port, if `listen.console` is set. Login sessions then use no cookie.
+    pub loopback_console: Option<LoopbackConsole>,
 }
 
 impl Default for Options {
@@ -39,6 +45,7 @@ impl Default for Options {
             tails_max: TAILS_MAX,
             body_timeout: Duration::from_secs(15),
             public_url: None,
+            loopback_console: None,
         }
     }
 }
@@ -79,5 +86,17 @@ impl HttpServer {
             providers: Providers::default(),
             feeds: Topics::default(),
         })
+    }
+
+    /// Returns the secret of a request's login session. Returns `None` if the request has an
+    /// `Authorization` header, because that header takes precedence.
+    pub(super) fn session(&self, headers: &HeaderMap) -> Option<String> {
+        if headers.contains_key(AUTHORIZATION) {
+            return None;
+        }
+        match &self.options.loopback_console {
+            Some(console) => console.session(headers),
+            None => self.cookies.get(SESSION, headers),
+        }
     }
 }
