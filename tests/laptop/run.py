@@ -158,7 +158,7 @@ def an_impostor_gets_no_credential_and_is_not_believed(box: Container) -> None:
     stop_node(box, "ann")
     box.write("bob", "impostor.py", IMPOSTOR)
     box.succeed("bob", f"systemd-run --user python3 /home/bob/impostor.py {old.rpartition(':')[2]}")
-    wait_until("the impostor listens", lambda: box.run("bob", f"curl -s {old}").code == 0)
+    wait_until("the impostor listens", lambda: box.run("bob", f"curl -s {old.replace('https:', 'http:')}").code == 0)
 
     assert verdict(box, "ann", "ls") == "deny"
     box.run("ann", f"{INSTALLED} tenant list")
@@ -215,8 +215,8 @@ def only_root_can_approve_change_policy_or_remove_the_hook(box: Container) -> No
     changes += ["key create own --role cluster_admin"]
     attempts = [f"{token} nethical {change}" for change in changes for token in ("", f"NETHICAL_TOKEN={profile['key']}")]
     attempts += [
-        f"""curl -sf {url}/v1/approvals/{approval}/approve --json '{{"approver": "ann"}}'""",
-        f"curl -sf -X PUT '{url}/v1/policy?tenant=coding' -H 'content-type: text/plain' --data-binary @all.cedar",
+        f"""curl -ksf {url}/v1/approvals/{approval}/approve --json '{{"approver": "ann"}}'""",
+        f"curl -ksf -X PUT '{url}/v1/policy?tenant=coding' -H 'content-type: text/plain' --data-binary @all.cedar",
         "nethical console --print",
         "nethical hook uninstall",
         "nethical hook uninstall --system",

@@ -1,8 +1,7 @@
 //! The implementation for Linux. The files under `/proc` are described in `proc(5)`.
 
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader};
-use std::net::SocketAddrV4;
+use std::io;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,9 +10,6 @@ use rustix::fs::{Advice, AtFlags, Mode, OFlags, StatxFlags, fadvise};
 use rustix::process::{self, DumpableBehavior, Pid, Resource, Rlimit, Signal};
 
 use crate::ProcessStatus;
-
-/// The value of `TCP_LISTEN` in the `st` column of `/proc/net/tcp`.
-const LISTEN: &str = "0A";
 
 /// Evicts a synced file from the page cache, so that later reads return what is on the disk. A file
 /// system may ignore this, but those commonly used for databases do not. Does nothing on macOS.
@@ -55,20 +51,6 @@ pub fn socket_path(directory: &Path, name: &str) -> io::Result<(File, PathBuf)> 
     let handle = File::open(directory)?;
     let path = format!("/proc/self/fd/{}/{name}", handle.as_raw_fd());
     Ok((handle, path.into()))
-}
-
-/// Returns whether the user `uid` listens for TCP connections at `address`. Returns `None` on macOS,
-/// which has no fast way to find out.
-pub fn is_listener_of(address: SocketAddrV4, uid: u32) -> Option<bool> {
-    let Ok(table) = File::open("/proc/net/tcp") else { return Some(false) };
-
-    // The columns are described in the kernel's Documentation/networking/proc_net_tcp.rst.
-    let local = format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port());
-    let uid = uid.to_string();
-    Some(BufReader::new(table).lines().map_while(Result::ok).any(|line| {
-        let columns: Vec<&str> = line.split_whitespace().collect();
-        columns.len() > 7 && columns[1] == local && columns[3] == LISTEN && columns[7] == uid
-    }))
 }
 
 /// Returns `true` if the absolute, canonical `path` is known to be on the root mount, and not on a file

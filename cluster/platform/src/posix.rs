@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io;
-use std::net::SocketAddrV4;
 use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -41,10 +40,6 @@ pub fn socket_path(directory: &Path, name: &str) -> io::Result<(File, PathBuf)> 
 
 pub fn is_on_root_mount(_: &Path) -> bool {
     false
-}
-
-pub fn is_listener_of(_: SocketAddrV4, _uid: u32) -> Option<bool> {
-    None
 }
 
 pub fn disable_huge_pages() {}

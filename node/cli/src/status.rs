@@ -185,7 +185,11 @@ async fn fetch_status(endpoint: &EndpointArgs) -> anyhow::Result<(AdminClient, C
 fn no_response_message(failures: &[(String, String)]) -> String {
     let servers = failures.iter().map(|(server, _)| server).join(" or at ");
     let reasons = failures.iter().map(|(server, reason)| format!("{server}: {reason}")).join("\n");
-    let next = if local::laptop_at(&servers).is_some() { "doctor" } else { "status --endpoint http://HOST:8000" };
+    let next = if local::laptop_at(&format!("https://{servers}")).is_some() {
+        "doctor"
+    } else {
+        "status --endpoint http://HOST:8000"
+    };
     format!("no response at {servers}: the state of the cluster is unknown\n{reasons}\nnext: nethical {next}")
 }
 

@@ -24,6 +24,8 @@ from . import tracing
 from .breaker import Breaker
 from .errors import Misconfigured
 
+#: The remedy if another program has taken the port of the local node, and so fails the TLS handshake.
+_LOCAL_NODE_ADVICE = "For the local node, run `nethical hook install` instead"
 #: Connection timeout in seconds, after which the next node is tried.
 _CONNECT_WAIT = 1.0
 #: The HTTP statuses with which a proxy reports that it cannot reach a node.
@@ -193,9 +195,10 @@ def _is_down(error: Exception) -> bool:
 def _absence(error: Exception) -> str:
     """Describe why a connection failed and how to fix it."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return f"has an untrusted certificate ({error.verify_message}): set SSL_CERT_FILE to your CA certificate"
+        advice = f"set SSL_CERT_FILE to your CA certificate. {_LOCAL_NODE_ADVICE}"
+        return f"has an untrusted certificate ({error.verify_message}): {advice}"
     if isinstance(error, ssl.SSLError):
-        return "does not use TLS: use http:// instead of https://, or use its TLS port"
+        return f"does not use TLS: use http:// instead of https://, or use its TLS port. {_LOCAL_NODE_ADVICE}"
     if isinstance(error, ConnectionRefusedError):
         return "refused the connection: start the node (`nethical dev`), or correct the port"
     if isinstance(error, TimeoutError):

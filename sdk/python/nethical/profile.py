@@ -15,8 +15,6 @@ from .errors import Misconfigured
 
 _SYSTEM_PROFILE = Path("/etc/nethical/profile.json")
 _DEV_ENDPOINT = "http://127.0.0.1:8001"
-#: The value of `TCP_LISTEN` in the `st` column of `/proc/net/tcp`.
-_LISTEN = "0A"
 
 
 @dataclass(frozen=True)
@@ -34,8 +32,7 @@ def connection(endpoints: str | Sequence[str] | None, key: str | None, tenant: s
     """Complete the given settings from the environment, and then from the profile. Starts the
     profile's local node if it is not running.
 
-    Raises `Misconfigured` if the profile is corrupt, if a key could be the admin token, or if another user
-    has taken the port of the local node.
+    Raises `Misconfigured` if the profile is corrupt, or if a key could be the admin token.
     """
     given = endpoints or os.environ.get("NETHICAL_ENDPOINT") or ()
     nodes = [node for node in given.split(",") if node.strip()] if isinstance(given, str) else list(given)
@@ -55,8 +52,9 @@ def connection(endpoints: str | Sequence[str] | None, key: str | None, tenant: s
     if not applies:
         return Connection(nodes or [_DEV_ENDPOINT], key, tenant)
 
-    if profile.get("node_uid") is not None:
-        _prepare_local_node(listed, str(profile["node_uid"]), profile.get("on_demand"))
+    on_demand = profile.get("on_demand")
+    if isinstance(on_demand, dict) and profile.get("node_uid") == os.geteuid():
+        _start_local_node(str(on_demand.get("binary")), listed)
     if not key:
         variable = saved.get("token_variable")
         if variable and not os.environ.get(variable):
@@ -103,19 +101,13 @@ def _checked(key: str | None, source: str) -> str | None:
     return key
 
 
-def _prepare_local_node(endpoints: Sequence[str], uid: str, on_demand: object) -> None:
-    """Start the local node if it starts on demand, unless it is known to be listening.
+def _start_local_node(binary: str, endpoints: Sequence[str]) -> None:
+    """Start the local node unless it is running.
 
-    Raises `Misconfigured` if only other users listen on its port. Only Linux reveals who listens.
+    Any command starts the node and verifies its certificate. If either fails, the command prints the reason and the
+    remedy, and requests then fail too.
     """
-    ports = {f"{_origin(endpoint)[2] or 0:04X}" for endpoint in endpoints}
-    tables = [table for table in (Path("/proc/net/tcp"), Path("/proc/net/tcp6")) if os.access(table, os.R_OK)]
-    rows = [line.split() for table in tables for line in table.read_text().splitlines()]
-    owners = {row[7] for row in rows if row[3] == _LISTEN and row[1].rpartition(":")[2] in ports}
-    if owners and uid not in owners:
-        raise Misconfigured("another user's program has taken the local node's port: run `nethical hook install`")
-    if not owners and isinstance(on_demand, dict) and uid == str(os.geteuid()):
-        # Any command starts the node. If that fails, the command prints the reason, and requests then fail too.
-        command = [str(on_demand.get("binary")), "status", "--endpoint", ",".join(endpoints)]
-        with contextlib.suppress(OSError):
-            subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, check=False)
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("NETHICAL_")}
+    command = [binary, "status", "--endpoint", ",".join(endpoints)]
+    with contextlib.suppress(OSError):
+        subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, env=environment, check=False)

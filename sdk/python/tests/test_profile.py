@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -74,16 +73,6 @@ def test_a_corrupt_profile_is_an_error(save: Save) -> None:
     save("http://n1:1", endpoints=7)
     with pytest.raises(Misconfigured, match="corrupt"):
         Nethical()
-
-
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux reveals the owner of a socket")
-def test_another_users_listener_is_refused(save: Save) -> None:
-    with FakeNode(allows) as node:
-        save(node.url, node_uid=os.geteuid())
-        assert Nethical(agent="a").decide("look")
-        save(node.url, node_uid=os.geteuid() + 1)
-        with pytest.raises(Misconfigured, match="another user"):
-            Nethical()
 
 
 def test_a_stopped_local_node_is_started(save: Save, tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ declare module "node:async_hooks" {
 }
 
 declare module "node:child_process" {
-  export function spawnSync(program: string, args: string[], options: { stdio: string[] }): unknown;
+  export function spawnSync(program: string, args: string[], options: { env: object; stdio: string[] }): unknown;
 }
 
 declare module "node:crypto" {

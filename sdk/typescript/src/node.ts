@@ -34,12 +34,14 @@ export interface Reply {
   readonly leader: string | undefined;
 }
 
+/** The remedy if another program has taken the port of the local node, and so fails the TLS handshake. */
+const LOCAL_NODE_ADVICE = "For the local node, run `nethical hook install` instead";
 /** Explanations for connection failures, keyed by the platform's error code. */
 const ABSENCES: [RegExp, string][] = [
   [/ECONNREFUSED/, "refused the connection: start the node (`nethical dev`), or correct the port"],
   [/ENOTFOUND|EAI_AGAIN/, "has a host name that cannot be resolved: check its address"],
-  [/WRONG_VERSION_NUMBER|PACKET_LENGTH|RECORD_LAYER/, "does not use TLS: use http:// instead of https://"],
-  [/CERT|VERIFY/, "has an untrusted certificate: set NODE_EXTRA_CA_CERTS to your CA certificate"],
+  [/WRONG_VERSION_NUMBER|PACKET_LENGTH|RECORD_LAYER|EPROTO/, `does not use TLS: use http:// instead of https://. ${LOCAL_NODE_ADVICE}`],
+  [/CERT|VERIFY/, `has an untrusted certificate: set NODE_EXTRA_CA_CERTS to your CA certificate. ${LOCAL_NODE_ADVICE}`],
   [/HPE_/, "did not respond with HTTP: check the port, and whether it requires https://"],
   [/CONNECT_TIMEOUT|EHOSTUNREACH|ENETUNREACH|ETIMEDOUT/, "cannot be reached: check its address and the network"],
   [/bad port/, "uses a port that `fetch` blocks: use a different port"],

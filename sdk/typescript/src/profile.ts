@@ -9,8 +9,6 @@ declare const process: { env: Record<string, string | undefined>; geteuid?: () =
 
 const SYSTEM_PROFILE = "/etc/nethical/profile.json";
 const DEV_ENDPOINT = "http://127.0.0.1:8001";
-/** The value of `TCP_LISTEN` in the `st` column of `/proc/net/tcp`. */
-const LISTEN = "0A";
 
 /** The settings that a client connects with. */
 export interface Connection {
@@ -35,8 +33,7 @@ interface Profile {
  * Completes the given settings from the environment, and then from the profile. Starts the profile's local node
  * if it is not running.
  *
- * Throws `Misconfigured` if the profile is corrupt, if a key could be the admin token, or if another user has
- * taken the port of the local node.
+ * Throws `Misconfigured` if the profile is corrupt, or if a key could be the admin token.
  */
 export function connection(settings: {
   endpoints?: string | string[] | undefined;
@@ -57,7 +54,9 @@ export function connection(settings: {
   const applies = nodes ? nodes.every((node) => listed.includes(origin(node))) : suitsTenant;
   if (!profile || !applies) return { endpoints: nodes ?? [DEV_ENDPOINT], key, tenant };
 
-  if (typeof profile.node_uid === "number") prepareLocalNode(profile, profile.node_uid);
+  if (profile.on_demand && profile.node_uid === process.geteuid?.()) {
+    startLocalNode(profile.on_demand.binary, profile.endpoints);
+  }
   const found = { endpoints: nodes ?? profile.endpoints, key, tenant, ca: profile.ca ?? undefined };
   if (key) return found;
   const variable = profile.token_variable;
@@ -113,23 +112,12 @@ function checked(key: string | undefined, source: string): string | undefined {
 }
 
 /**
- * Starts the local node if it starts on demand, unless it is known to be listening.
+ * Starts the local node unless it is running.
  *
- * Throws `Misconfigured` if only other users listen on its port. Only Linux reveals who listens.
+ * Any command starts the node and verifies its certificate. If either fails, the command prints the reason and the
+ * remedy, and requests then fail too.
  */
-function prepareLocalNode({ endpoints, on_demand }: Profile, uid: number): void {
-  const ports = endpoints.map((endpoint) => Number(new URL(endpoint).port));
-  const owners = ["/proc/net/tcp", "/proc/net/tcp6"]
-    .flatMap((table) => textOf(table)?.split("\n") ?? [])
-    .map((line) => line.trim().split(/\s+/))
-    .filter((row) => row[3] === LISTEN && ports.includes(parseInt(row[1]?.split(":")[1] ?? "", 16)))
-    .map((row) => Number(row[7]));
-  if (owners.length > 0 && !owners.includes(uid)) {
-    throw new Misconfigured("another user's program has taken the local node's port: run `nethical hook install`");
-  }
-  if (owners.length === 0 && on_demand && uid === process.geteuid?.()) {
-    // Any command starts the node. If that fails, the command prints the reason, and requests then fail too.
-    const stdio = ["ignore", "ignore", "inherit"];
-    spawnSync(on_demand.binary, ["status", "--endpoint", endpoints.join(",")], { stdio });
-  }
+function startLocalNode(binary: string, endpoints: string[]): void {
+  const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("NETHICAL_")));
+  spawnSync(binary, ["status", "--endpoint", endpoints.join(",")], { env, stdio: ["ignore", "ignore", "inherit"] });
 }

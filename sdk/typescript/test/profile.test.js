@@ -53,14 +53,6 @@ test("empty variables count as missing", (t) => {
   }
 });
 
-test("another user's listener is refused", { skip: process.platform !== "linux" }, async (t) => {
-  const node = await fakeNode(t, allows);
-  save(node.url, { node_uid: process.geteuid() });
-  await new Nethical({ agent: "a" }).authorize("look");
-  save(node.url, { node_uid: process.geteuid() + 1 });
-  assert.throws(() => new Nethical(), /another user/);
-});
-
 test("a stopped local node is started", () => {
   const binary = `${config}/binary`;
   writeFileSync(binary, '#!/bin/sh\necho "$@" >"$0.arguments"', { mode: 0o755 });

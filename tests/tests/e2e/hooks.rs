@@ -1,13 +1,13 @@
 //! Tests the `nethical hook install` command from the README, both against `nethical dev` with its
 //! default policy and against the local node that the command sets up.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Output, Stdio};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError, mpsc};
 
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use nethical_tests::cluster::{Cluster, binary};
 use nethical_tests::permit::ClusterPermit;
 use nethical_tests::shared;
-use nethical_tests::wait::{wait_for, wait_until_ready};
+use nethical_tests::wait::wait_for;
 
 const README: &str = include_str!("../../../README.md");
 
@@ -32,6 +32,8 @@ const AGENTS: [(&str, &str, &str, [&str; 3]); 4] = [
 const BINARY: &str = ".local/share/nethical/bin/nethical";
 const PROFILE: &str = ".config/nethical/profile.json";
 const LAPTOP: &str = ".local/share/nethical/laptop";
+/// The first byte of a TLS handshake (RFC 8446 §5.1).
+const TLS_HANDSHAKE: u8 = 0x16;
 
 /// Serializes the tests that install a local node. All simulated users have the same uid, so their
 /// nodes would choose the same ports.
@@ -136,7 +138,7 @@ impl User {
 
     /// Returns the local node's `host:port`.
     fn node_address(&self) -> String {
-        self.profile()["endpoints"][0].as_str().expect("a URL").trim_start_matches("http://").to_owned()
+        self.profile()["endpoints"][0].as_str().expect("a URL").trim_start_matches("https://").to_owned()
     }
 
     /// Kills the local node, as a power failure would.
@@ -377,14 +379,14 @@ fn the_kill_switch_reaches_the_hooks_while_a_development_cluster_runs() {
     let errors = |line: &str| String::from_utf8_lossy(&user.run(line).stderr).into_owned();
 
     let notice = errors(&format!("hold place --all --endpoint {}", cluster.http(1)));
-    assert!(notice.contains(&format!("your coding agents use http://{}", user.node_address())), "{notice}");
+    assert!(notice.contains(&format!("your coding agents use https://{}", user.node_address())), "{notice}");
     assert_eq!(user.try_command("ls"), "{}");
     let hook_response = user.try_command("git push --force");
-    assert!(hook_response.contains(&format!(" --endpoint http://{}", user.node_address())), "{hook_response}");
+    assert!(hook_response.contains(&format!(" --endpoint https://{}", user.node_address())), "{hook_response}");
 
     let output = user.run(&format!("hold place --all -o json --token {}", token.trim()));
     assert!(output.status.success() && serde_json::from_slice::<Value>(&output.stdout).is_ok(), "{output:?}");
-    let notice = format!("cluster: http://{}, which your coding agents use", user.node_address());
+    let notice = format!("cluster: https://{}, which your coding agents use", user.node_address());
     assert!(String::from_utf8_lossy(&output.stderr).contains(&notice), "{output:?}");
     assert!(user.try_command("pwd").contains("kill switch"));
 
@@ -430,7 +432,11 @@ fn hooks_and_commands_start_the_local_node_after_a_crash() {
             });
         }
     });
-    wait_until_ready(&format!("http://{}", user.node_address()));
+    wait_for("the readiness of the node", || {
+        let output = user.run("status");
+        ensure!(output.status.success(), "{output:?}");
+        Ok(())
+    });
     assert_eq!(user.try_command("ls"), "{}");
     assert_eq!(user.read(&format!("{LAPTOP}/log.old")), first_log, "the node was started once");
 
@@ -449,8 +455,44 @@ fn hooks_and_commands_start_the_local_node_after_a_crash() {
 
     user.succeed("hook install");
     user.succeed("hook uninstall");
-    user.run(&format!("status --endpoint {address}"));
+    user.run(&format!("status --endpoint https://{address}"));
     assert!(TcpStream::connect(&address).is_err(), "an uninstalled node stays stopped");
+}
+
+#[test]
+fn a_program_on_the_port_of_the_local_node_receives_no_credential_and_supplies_no_verdict() {
+    let _ports = LOCAL_NODE_PORTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let _permit = ClusterPermit::for_nodes(1);
+    let user = User::new();
+    user.succeed("hook install claude-code");
+    let token = user.read(&format!("{LAPTOP}/admin-token"));
+    user.crash_node();
+
+    let impostor = TcpListener::bind(user.node_address()).expect("the node has released its port");
+    let (sender, received) = mpsc::sync_channel(1_024);
+    std::thread::spawn(move || {
+        for mut stream in impostor.incoming().flatten() {
+            let mut request = [0; 4_096];
+            let length = stream.read(&mut request).unwrap_or(0);
+            if request.starts_with(b"stop") || sender.send(request[..length].to_vec()).is_err() {
+                return;
+            }
+            let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nnethical-decision: 2.1.42\r\ncontent-length: 2\r\n\r\n{}");
+        }
+    });
+
+    let call = r#"{"jsonrpc":"2.0","id":1,"method":"tools/call","params":{"name":"look","arguments":{}}}"#;
+    let guard = user.shell(&format!("echo '{call}' | {BINARY} guard -- /bin/cat")).output().expect("sh");
+    let command = user.run_with(binary(), &[("NETHICAL_TOKEN", token.trim())], "approval list");
+    assert!(!command.status.success());
+    let messages = [user.try_command("ls").into_bytes(), guard.stdout, command.stderr];
+    for message in messages.map(|bytes| String::from_utf8(bytes).expect("text")) {
+        assert!(message.contains("nothing was sent") && message.contains("`nethical hook install"), "{message}");
+    }
+
+    TcpStream::connect(user.node_address()).and_then(|mut stream| stream.write_all(b"stop")).expect("it listens");
+    let requests: Vec<Vec<u8>> = received.iter().filter(|request| !request.is_empty()).collect();
+    assert!(!requests.is_empty() && requests.iter().all(|request| request[0] == TLS_HANDSHAKE), "{requests:?}");
 }
 
 #[test]
@@ -480,7 +522,7 @@ fn slow_an_installation_survives_an_upgrade_and_a_taken_port() {
 
     let endpoint = user.profile()["endpoints"][0].take();
     user.succeed("hook uninstall");
-    let address = endpoint.as_str().expect("a URL").trim_start_matches("http://");
+    let address = endpoint.as_str().expect("a URL").trim_start_matches("https://");
     let _squatter = TcpListener::bind(address).expect("the node has released its port");
     user.succeed("hook install claude-code");
     assert_ne!(user.profile()["endpoints"][0], endpoint);

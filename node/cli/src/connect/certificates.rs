@@ -1,13 +1,16 @@
 //! Loads certificates from PEM files and determines which certificate authorities (CAs) commands
 //! trust.
 
-use anyhow::{anyhow, ensure};
+use std::path::Path;
+
+use anyhow::{Context, anyhow, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use itertools::Itertools;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 
+use crate::connect::local;
 use crate::connect::profile::Profile;
 use crate::files::read_text;
 
@@ -32,25 +35,36 @@ pub fn system_roots() -> Vec<CertificateDer<'static>> {
     rustls_native_certs::load_native_certs().certs
 }
 
-/// Returns the certificates in the file that `$NETHICAL_CA` names, in PEM format, or `None` if the
-/// variable is not set. Other contents of the file, such as a private key, are left out.
+/// Returns the certificates in the file that `$NETHICAL_CA` names, like [`read_pem`], or `None` if the
+/// variable is not set.
 pub fn pem_from_env() -> anyhow::Result<Option<String>> {
-    let Some(path) = std::env::var_os(CA_VARIABLE) else { return Ok(None) };
-    let certificates = read_certificates(path.as_ref())?;
+    std::env::var_os(CA_VARIABLE).map(|path| read_pem(path.as_ref())).transpose()
+}
+
+/// Returns the certificates in a file, in PEM format. Other contents of the file, such as a private
+/// key, are left out.
+pub fn read_pem(path: &Path) -> anyhow::Result<String> {
+    let certificates = read_certificates(path)?;
     let blocks = certificates.iter().map(|certificate| {
         // 48 bytes make one PEM line of 64 characters.
         let lines = certificate.chunks(48).map(|chunk| BASE64_STANDARD.encode(chunk)).join("\n");
         format!("-----BEGIN CERTIFICATE-----\n{lines}\n-----END CERTIFICATE-----\n")
     });
-    Ok(Some(blocks.collect()))
+    Ok(blocks.collect())
 }
 
 /// Returns the CA certificates that are trusted for `endpoints`.
 ///
-/// If `$NETHICAL_CA` is set, only the certificates in that file are trusted. Otherwise, the CA of
-/// the profile is trusted for the profile's endpoints. In all other cases, the system trust store
-/// is used, plus the CA of a development cluster in the current directory.
+/// For the laptop node, only its own CA is trusted. If `$NETHICAL_CA` is set, only the certificates in
+/// that file are trusted. Otherwise, the CA of the profile is trusted for the profile's endpoints. In
+/// all other cases, the system trust store is used, plus the CA of a development cluster in the
+/// current directory.
 pub fn trusted_roots(endpoints: &[String]) -> anyhow::Result<Vec<CertificateDer<'static>>> {
+    if let [endpoint] = endpoints
+        && let Some((_, profile)) = local::laptop_at(endpoint)
+    {
+        return load_certificates(&profile.ca.unwrap_or_default()).context("reading `ca` in the profile");
+    }
     if let Some(path) = std::env::var_os(CA_VARIABLE) {
         return read_certificates(path.as_ref());
     }
@@ -65,6 +79,6 @@ pub fn trusted_roots(endpoints: &[String]) -> anyhow::Result<Vec<CertificateDer<
 }
 
 /// Reads the CA certificates in a PEM file.
-pub(super) fn read_certificates(path: &std::path::Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
+pub(super) fn read_certificates(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     load_certificates(&read_text(path)?)
 }

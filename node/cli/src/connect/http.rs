@@ -29,7 +29,8 @@ use nethical_protocol::error::{Class, Code, Problem};
 
 use crate::connect::certificates::{read_certificates, trusted_roots};
 use crate::connect::current::{self, Source};
-use crate::connect::local;
+use crate::connect::on_demand::REPAIR_ADVICE;
+use crate::connect::{listener, local};
 use crate::output::{Exit, ExitError, eprint_line, exit_error};
 
 /// The request timeout. It is slightly longer than the server's longest deadline, because the
@@ -624,11 +625,19 @@ pub fn describe_transport_error(error: &reqwest::Error) -> String {
     }
     let causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
     let reason = causes.last().map_or_else(|| error.to_string(), ToString::to_string);
-    if reason.contains("UnknownIssuer") {
+    let is_tls_failure = error.is_connect() && (reason.contains("certificate") || reason.contains("corrupt message"));
+    if is_tls_failure && is_for_laptop_node(error) {
+        format!("{}: {reason}", listener::UNVERIFIED)
+    } else if reason.contains("UnknownIssuer") {
         "its certificate is not trusted: set NETHICAL_CA to the CA certificate file".to_owned()
     } else {
         reason
     }
+}
+
+/// Returns `true` if the request that failed was addressed to the laptop node.
+fn is_for_laptop_node(error: &reqwest::Error) -> bool {
+    error.url().is_some_and(|url| local::laptop_at(url.as_str()).is_some())
 }
 
 /// Converts a transport failure to an error with advice. Once a connection was made, the request
@@ -637,6 +646,9 @@ fn transport_error(address: &str, error: &reqwest::Error) -> anyhow::Error {
     // Prefer the address in the error, because the request may have been redirected.
     let reason = describe_transport_error(error);
     let address = error.url().map_or(address, Url::authority);
+    if error.is_connect() && is_for_laptop_node(error) {
+        return anyhow::anyhow!("cannot connect to the local node at {address} ({reason}). {REPAIR_ADVICE}");
+    }
     if error.is_connect() {
         let hint = "is a node running there? Start one with `nethical dev`, or choose another with --endpoint";
         return anyhow::anyhow!("cannot connect to {address} ({reason}): {hint}");

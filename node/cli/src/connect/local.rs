@@ -162,18 +162,9 @@ struct Credential {
 }
 
 /// Returns the user's SSO token for a node, or else the admin token of the laptop node or of a
-/// development cluster. Returns `None` if there is none, or if the laptop node is not the program
-/// that listens on its port.
+/// development cluster. Returns `None` if there is none.
 async fn find_credential(server: &str) -> Option<Credential> {
-    let laptop = laptop_at(server);
-    if let Some((_, profile)) = &laptop
-        && let Err(error) = profile.require_own_listener()
-    {
-        eprint_line(&format!("{error}; run `nethical doctor`"));
-        return None;
-    }
-
-    Some(match (logins::token_for(server).await, laptop) {
+    Some(match (logins::token_for(server).await, laptop_at(server)) {
         (Some(token), _) => Credential { token, is_agents_own: false, needs_confirmation: false },
         (None, Some((layout, _))) => {
             let token = read_admin_token(&layout.node);

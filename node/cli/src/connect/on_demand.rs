@@ -25,8 +25,9 @@ use serde::{Deserialize, Serialize};
 
 use nethical_audit::keys::Keyring;
 
+use crate::connect::certificates::load_certificates;
 use crate::connect::layout::Layout;
-use crate::connect::listener;
+use crate::connect::listener::{self, Probe};
 
 /// Path of the node's configuration file, relative to the laptop node's directory.
 pub const NODE_CONFIG_FILE: &str = "node-1/config.toml";
@@ -49,7 +50,7 @@ const FREE_BYTES_MIN: u64 = 32 * 1024 * 1024;
 /// node is not a descendant of a coding agent, which may kill its process tree (a double fork).
 const DETACH_SCRIPT: &str = r#"exec 3<&0; "$0" "$@" <&3 3<&- >&2 & echo $!"#;
 /// The advice for a failure that has no more specific one.
-const REPAIR_ADVICE: &str = "To repair the installation, run `nethical hook install` in a terminal.";
+pub const REPAIR_ADVICE: &str = "To repair the installation, run `nethical hook install` in a terminal.";
 
 /// The reason why the node is not available.
 #[derive(Debug, thiserror::Error)]
@@ -106,12 +107,13 @@ impl OnDemandNode {
 
     /// Starts the node unless a program listens at `endpoint`, and blocks for up to `timeout` until
     /// a starting node is ready. A node that listens but does not become ready counts as running,
-    /// so that the caller's request gets the node's own error.
+    /// so that the caller's request gets the node's own error. `ca` is the node's CA certificate in
+    /// PEM format.
     ///
     /// # Errors
     /// Fails if the node exits before it is ready, or does not listen in time. After such an exit,
     /// calls return the same error without starting the node until [`RETRY_INTERVAL`] has passed.
-    pub fn ensure_running(&self, endpoint: &str, timeout: Duration) -> Result<(), StartError> {
+    pub fn ensure_running(&self, endpoint: &str, ca: &str, timeout: Duration) -> Result<(), StartError> {
         let deadline = Instant::now() + timeout;
         let mut has_started = false;
         loop {
@@ -120,10 +122,18 @@ impl OnDemandNode {
             if is_listening && !self.started_within(START_TIMEOUT) {
                 return Ok(());
             }
-            if is_listening && listener::is_ready(endpoint) {
-                // Another client may have removed the file already.
-                let _ = fs::remove_file(self.marker_path());
-                return Ok(());
+            if is_listening {
+                match listener::probe(endpoint, &load_certificates(ca).unwrap_or_default()) {
+                    Probe::Ready => {
+                        // Another client may have removed the file already.
+                        let _ = fs::remove_file(self.marker_path());
+                        return Ok(());
+                    }
+                    Probe::Unverified => {
+                        return Err(StartError { message: listener::UNVERIFIED.to_owned(), advice: None });
+                    }
+                    Probe::NotReady => {}
+                }
             }
 
             // The lock is free only if no node is running.
@@ -294,7 +304,7 @@ mod tests {
     use super::*;
 
     /// An endpoint at which nothing listens.
-    const CLOSED: &str = "http://127.0.0.1:1";
+    const CLOSED: &str = "https://127.0.0.1:1";
 
     /// Returns a node that counts its starts in the file `starts`, and then runs a shell script.
     fn scripted(directory: &Path, script: &str) -> OnDemandNode {
@@ -311,7 +321,7 @@ mod tests {
     fn a_node_that_cannot_start_is_retried_only_after_a_pause_and_its_error_is_passed_on() {
         let directory = tempfile::tempdir().expect("a directory");
         let node = scripted(directory.path(), "echo starting; echo 'error: the keyring is corrupt' >&2");
-        let fails = || node.ensure_running(CLOSED, START_TIMEOUT).expect_err("it exits").to_string();
+        let fails = || node.ensure_running(CLOSED, "", START_TIMEOUT).expect_err("it exits").to_string();
 
         assert!(fails().contains("exited: the keyring is corrupt"));
         let set_start =
@@ -333,7 +343,7 @@ mod tests {
 
         std::thread::scope(|scope| {
             for _ in 0..8 {
-                scope.spawn(|| node.ensure_running(CLOSED, Duration::ZERO).is_err());
+                scope.spawn(|| node.ensure_running(CLOSED, "", Duration::ZERO).is_err());
             }
         });
         let started = Instant::now();
@@ -357,7 +367,7 @@ mod tests {
         // The magic bytes, format version 6 and the checksum of both.
         fs::write(directory.path().join("node-1/keyring"), b"NTHLKEYS\x06\x00\xb0\xba\x3c\x73").expect("written");
 
-        let error = node.ensure_running(CLOSED, START_TIMEOUT).expect_err("it exits").to_string();
+        let error = node.ensure_running(CLOSED, "", START_TIMEOUT).expect_err("it exits").to_string();
 
         assert!(error.contains("incompatible build") && error.contains("`nethical hook uninstall --purge`"), "{error}");
     }
@@ -367,7 +377,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let node = OnDemandNode { profile: directory.path().join("deleted"), ..scripted(directory.path(), "") };
 
-        let error = node.ensure_running(CLOSED, START_TIMEOUT).expect_err("there is no profile");
+        let error = node.ensure_running(CLOSED, "", START_TIMEOUT).expect_err("there is no profile");
 
         assert!(error.message.contains("uninstalled") && !node.marker_path().exists(), "{error}");
     }

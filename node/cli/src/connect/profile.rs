@@ -6,13 +6,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow};
 use reqwest::Url;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::connect::layout::Layout;
-use crate::connect::listener;
 use crate::connect::on_demand::{OnDemandNode, StartError};
 use crate::files::read_text_if_exists;
 
@@ -84,36 +83,11 @@ impl Profile {
     pub fn start_node(&self, timeout: Duration) -> Result<(), StartError> {
         let is_node_user = self.node_uid == Some(rustix::process::geteuid().as_raw());
         match (&self.on_demand, self.endpoints.first()) {
-            (Some(node), Some(endpoint)) if is_node_user => node.ensure_running(endpoint, timeout),
+            (Some(node), Some(endpoint)) if is_node_user => {
+                node.ensure_running(endpoint, self.ca.as_deref().unwrap_or_default(), timeout)
+            }
             _ => Ok(()),
         }
-    }
-
-    /// Checks that the listener at the laptop node's endpoint belongs to the node's user. Profiles
-    /// of other clusters always pass.
-    ///
-    /// # Errors
-    /// Fails if the node is not running, or if another user has taken its port.
-    pub fn require_own_listener(&self) -> anyhow::Result<()> {
-        let Some(uid) = self.node_uid else { return Ok(()) };
-        for endpoint in self.endpoints.iter().filter(|endpoint| !listener::is_owned_by(endpoint, uid)) {
-            ensure!(listener::is_listening(endpoint), "the local node is not running");
-            // Check again, because the node may have started in the meantime.
-            ensure!(listener::is_owned_by(endpoint, uid), "another user's program has taken the local node's port");
-        }
-        Ok(())
-    }
-
-    /// Like [`Profile::require_own_listener`], but passes if nothing listens. This suits clients
-    /// that may start before the node does.
-    ///
-    /// # Errors
-    /// Fails if another user has taken the node's port.
-    pub fn refuse_foreign_listener(&self) -> anyhow::Result<()> {
-        if self.node_uid.is_some() && self.endpoints.iter().any(|endpoint| listener::is_listening(endpoint)) {
-            self.require_own_listener().context("run `nethical hook install` to move the node to a free port")?;
-        }
-        Ok(())
     }
 }
 

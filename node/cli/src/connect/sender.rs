@@ -25,9 +25,11 @@ use nethical_protocol::fields::is_typo;
 use nethical_protocol::limits;
 use nethical_protocol::status::ClusterStatus;
 
-use crate::connect::certificates::{self, CA_DEFAULT};
+use crate::connect::certificates::{self, CA_DEFAULT, trusted_roots};
 use crate::connect::current::Selection;
 use crate::connect::http::AdminClient;
+use crate::connect::listener::{self, Probe};
+use crate::connect::on_demand::REPAIR_ADVICE;
 use crate::connect::profile::Profile;
 use crate::connect::{local, logins};
 use crate::output::{self, Exit, eprint_line, exit_error, has_code};
@@ -69,8 +71,25 @@ impl Decider for StartingClient {
                 // The request then fails too, which denies the actions.
                 eprint_line(&error.to_string());
             }
-            Decider::decide(&self.client, actions).await
+
+            let mut answers = Decider::decide(&self.client, actions).await;
+            if answers.iter().any(|answer| answer.result.is_err()) && self.is_listener_unverified().await {
+                // The client's own advice is for clusters whose address or CA was set by hand.
+                for problem in answers.iter_mut().filter_map(|answer| answer.result.as_mut().err()) {
+                    problem.detail = format!("{}. {REPAIR_ADVICE}", listener::UNVERIFIED);
+                }
+            }
+            answers
         })
+    }
+}
+
+impl StartingClient {
+    async fn is_listener_unverified(&self) -> bool {
+        let endpoint = self.endpoint.clone();
+        let roots = trusted_roots(std::slice::from_ref(&endpoint)).unwrap_or_default();
+        let probe = tokio::task::spawn_blocking(move || listener::probe(&endpoint, &roots)).await;
+        matches!(probe, Ok(Probe::Unverified))
     }
 }
 
@@ -239,7 +258,6 @@ impl TargetArgs {
         if token.is_none()
             && let Some(profile) = Profile::covering(&endpoints)
         {
-            profile.require_own_listener()?;
             token = profile.credential()?;
         }
 

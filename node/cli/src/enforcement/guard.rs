@@ -132,7 +132,6 @@ impl GuardArgs {
         };
 
         if let Some(profile) = profile.filter(applies) {
-            profile.refuse_foreign_listener()?;
             if self.endpoint.is_empty() {
                 self.endpoint.clone_from(&profile.endpoints);
             }

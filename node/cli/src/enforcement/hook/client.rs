@@ -179,10 +179,8 @@ impl HookClient {
     /// the user's credential.
     ///
     /// # Errors
-    /// Fails if the endpoint is malformed, if the API key is missing or could be the admin token,
-    /// or if the laptop node is not the program that listens on its port.
+    /// Fails if the endpoint is malformed, or if the API key is missing or could be the admin token.
     pub fn connect(&self, endpoint: &str) -> anyhow::Result<AdminClient> {
-        self.profile.require_own_listener()?;
         let roots = || self.profile.ca.as_deref().map_or_else(|| Ok(system_roots()), load_certificates);
         let node = AdminClient::with_roots(endpoint, None, roots)?.anonymous();
         let Some(key) = self.profile.credential()? else { return Ok(node) };
@@ -486,18 +484,6 @@ mod tests {
             let hook =
                 HookClient { profile: Profile { key: Some(key.into()), ..Profile::default() }, ..hook(Vec::new()) };
             assert_eq!(hook.connect("http://127.0.0.1:1").is_ok(), is_accepted, "{key}");
-        }
-    }
-
-    #[cfg(target_os = "linux")]
-    #[tokio::test]
-    async fn a_verdict_from_another_users_listener_is_not_trusted() {
-        let uid = rustix::process::geteuid().as_raw();
-        for (node_uid, expected) in [(uid, "{}"), (uid + 1, "another user's program")] {
-            let mut hook = hook(vec![responding_node(DECIDED, "{}")]);
-            hook.profile.node_uid = Some(node_uid);
-            let response = hook.respond(CALL).await;
-            assert!(response.contains(expected), "{response}");
         }
     }
 }

@@ -60,7 +60,7 @@ impl ConnectionArgs {
             if !profile.covers(&origins) {
                 profile = Profile::default();
             }
-            if origins.iter().any(|origin| origin.starts_with("https://")) {
+            if profile.node_uid.is_none() && origins.iter().any(|origin| origin.starts_with("https://")) {
                 profile.ca = certificates::pem_from_env()?.or(profile.ca);
             }
             profile.endpoints = origins.into_iter().unique().collect();

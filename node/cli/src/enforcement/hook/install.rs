@@ -457,6 +457,7 @@ async fn connect_laptop(layout: &Layout, is_upgrade: bool, profile: &mut Profile
     laptop.prepare_tenant(&tenant).await?;
     profile.key = Some(laptop.prepare_key(&tenant, profile.key.clone()).await?);
     profile.endpoints = vec![laptop.endpoint()];
+    profile.ca = Some(laptop::read_ca(layout)?);
     profile.node_uid = Some(laptop::user_id(layout)?);
     profile.on_demand = (!layout.is_system).then(|| OnDemandNode::from_layout(layout));
     Ok(())

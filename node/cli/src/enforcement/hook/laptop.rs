@@ -25,15 +25,19 @@ use nethical_protocol::status::ReadyCheck;
 use super::ports::Ports;
 use super::runner::Runner;
 use super::{policy, system};
+use crate::connect::certificates::{load_certificates, read_pem};
 use crate::connect::http::{AdminClient, describe_transport_error};
 use crate::connect::layout::Layout;
+use crate::connect::listener::{self, Probe};
+use crate::connect::local;
 use crate::connect::on_demand::{NODE_CONFIG_FILE, START_TIMEOUT, StartError};
-use crate::connect::{listener, local};
 use crate::files::{read_text, replace_durably, with_suffix};
 use crate::output::{Exit, eprint_line, exit_error, require_acknowledged};
 
 /// The default tenant for coding agents.
 pub const DEFAULT_TENANT: &str = "coding";
+/// The CA certificate, relative to the node's directory. The node updates it after a rotation.
+const CA_FILE: &str = "node-1/ca.pem";
 /// Timeout for one readiness check.
 const READY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for a stopped node's process to release its ports.
@@ -62,22 +66,19 @@ impl LaptopNode {
     /// Fails if no ports are free, or if the node does not become ready.
     pub async fn start(layout: &Layout, is_upgrade: bool) -> anyhow::Result<Self> {
         let directory = layout.node.clone();
-        let uid = user_id(layout)?;
         if !directory.exists() {
             create_node(layout)?;
             eprint_line(&format!("the node's data and keys are in {}", directory.display()));
         }
         let runner = Runner::for_layout(layout);
-        let endpoint = configured_ports(layout)?.endpoint();
-        let is_current = runner.is_current(&layout.binary) && listener::is_certainly_owned_by(&endpoint, uid);
-        if is_upgrade || !is_current || check_readiness(&AdminClient::new(&endpoint, None)?).await.is_err() {
+        if is_upgrade || !runner.is_current(&layout.binary) || check_readiness(&connect(layout)?).await.is_err() {
             runner.restart(|| reassign_ports_if_taken(layout))?;
         }
 
         // Another user's installation may have chosen the same free ports, and bound them first.
         let mut ready = wait_until_ready(layout).await;
         for _ in 0..PORT_RETRIES_MAX {
-            if ready.is_ok() || !listener::is_owned_by_other(&configured_ports(layout)?.endpoint(), uid) {
+            if ready.is_ok() || !is_port_taken(layout)? {
                 break;
             }
             runner.restart(|| reassign_ports_if_taken(layout))?;
@@ -153,17 +154,16 @@ pub fn user_id(layout: &Layout) -> anyhow::Result<u32> {
 ///
 /// # Errors
 /// Fails with exit code 10 if the node exits or is not ready within [`START_TIMEOUT`], or if
-/// another user listens on its port.
+/// another program listens on its port.
 pub async fn wait_until_ready(layout: &Layout) -> anyhow::Result<AdminClient> {
     let endpoint = configured_ports(layout)?.endpoint();
-    let uid = user_id(layout)?;
-    let admin = AdminClient::new(&endpoint, local::read_admin_token(&layout.node))?;
+    let admin = connect(layout)?;
     let runner = Runner::for_layout(layout);
     let deadline = Instant::now() + START_TIMEOUT;
     let mut problem = "it does not listen".to_owned();
     while Instant::now() < deadline {
-        if listener::is_owned_by_other(&endpoint, uid) {
-            let message = format!("another user's program listens at {endpoint}; run `nethical hook install` again");
+        if is_port_taken(layout)? {
+            let message = format!("another program listens at {endpoint}; run `nethical hook install` again");
             return Err(exit_error(Exit::Unhealthy, message));
         }
         if let Runner::OnDemand(node) = &runner
@@ -171,13 +171,9 @@ pub async fn wait_until_ready(layout: &Layout) -> anyhow::Result<AdminClient> {
         {
             return Err(exit_error(Exit::Unhealthy, [message].into_iter().chain(advice).join(". ")));
         }
-        if listener::is_certainly_owned_by(&endpoint, uid) {
-            match check_readiness(&admin).await {
-                // The owner is checked again, because a node that fails to start can hold the port briefly.
-                Ok(()) if listener::is_certainly_owned_by(&endpoint, uid) => return Ok(admin),
-                Ok(()) => {}
-                Err(reason) => problem = reason,
-            }
+        match check_readiness(&admin).await {
+            Ok(()) => return Ok(admin),
+            Err(reason) => problem = reason,
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -185,6 +181,23 @@ pub async fn wait_until_ready(layout: &Layout) -> anyhow::Result<AdminClient> {
         Exit::Unhealthy,
         format!("the node at {endpoint} is not ready ({problem}); see {}", runner.log_location()),
     ))
+}
+
+/// Returns the node's CA certificate in PEM format.
+pub fn read_ca(layout: &Layout) -> anyhow::Result<String> {
+    read_pem(&layout.node.join(CA_FILE))
+}
+
+/// Returns a client with the node's admin token, which trusts only the node's CA.
+fn connect(layout: &Layout) -> anyhow::Result<AdminClient> {
+    let endpoint = configured_ports(layout)?.endpoint();
+    AdminClient::with_ca(&endpoint, local::read_admin_token(&layout.node), Some(&layout.node.join(CA_FILE)))
+}
+
+/// Returns `true` if a program other than the node responds at the node's endpoint.
+fn is_port_taken(layout: &Layout) -> anyhow::Result<bool> {
+    let roots = load_certificates(&read_ca(layout)?)?;
+    Ok(listener::probe(&configured_ports(layout)?.endpoint(), &roots) == Probe::Unverified)
 }
 
 /// Checks that the node is ready. The error is the node's own explanation, if it responds.
@@ -261,12 +274,14 @@ fn remove_expiry(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Rewrites a configuration to use `ports`. It also sets `listener.developer_token`
+/// Rewrites a configuration to use `ports` and TLS, with a separate port for the console. It also sets `listener.developer_token`
 /// to `token`, the admin token. The holder of a developer token may approve or deny actions under
 /// any approver name. The node accepts clock jumps of up to [`SLEEP_S_MAX`] without confirmation,
 /// and keeps one replica, so that its status does not ask for more nodes.
 fn adapt_config(config: &str, token: &str, ports: Ports) -> anyhow::Result<String> {
     let config = config.replace("[listener]\n", &format!("[listener]\ndeveloper_token = \"{token}\"\n"));
+    let config = config.replace("\nhttp = false\n", "\nhttp = true\n");
+    let config = config.replace("[listen]\n", "[listen]\nconsole = \"127.0.0.1:0\"\n");
     let config = config.replace("[cluster]\n", &format!("[cluster]\nclock_jump_max_s = {SLEEP_S_MAX}\n"));
     let config = config.replace("\nreplicas = 3\n", "\nreplicas = 1\n");
     let config = config.replace("[node]\n", &format!("[node]\nballast_bytes = {BALLAST_BYTES}\n"));

@@ -68,7 +68,7 @@ impl Ports {
 
     /// Returns the node's HTTP endpoint.
     pub fn endpoint(self) -> String {
-        format!("http://127.0.0.1:{}", self.http)
+        format!("https://127.0.0.1:{}", self.http)
     }
 
     /// Returns the configuration `text` with these ports replaced by `new` in all addresses.
