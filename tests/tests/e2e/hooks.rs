@@ -441,6 +441,7 @@ fn hooks_and_commands_start_the_local_node_after_a_crash() {
     assert_eq!(user.read(&format!("{LAPTOP}/log.old")), first_log, "the node was started once");
 
     user.crash_node();
+    user.succeed("doctor");
     let status = user.succeed("status");
     assert!(!status.contains("next:") && !status.contains("under-replicated"), "{status}");
 

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 
 use nethical_protocol::api::GetCaller;
-use nethical_protocol::control::caller::Permission;
+use nethical_protocol::control::caller::Role;
 
 use super::client::{HookClient, NO_DECISION};
 use super::coding_agent::{self, CodingAgent, HOOK_TIMEOUT_S};
@@ -360,8 +360,7 @@ async fn check_nodes(hook: &HookClient) -> Vec<(CheckState, String)> {
     }
 
     if let Some(permissions) = permissions {
-        let only_decides =
-            permissions.iter().all(|permission| matches!(permission, Permission::Decide | Permission::Assert));
+        let only_decides = permissions.iter().all(|permission| Role::Gateway.has_permission(*permission));
         results.push(if only_decides {
             (CheckState::Ok, "the hook's API key can only request decisions".to_owned())
         } else {
