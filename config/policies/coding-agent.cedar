@@ -67,12 +67,6 @@ when { context.danger.analysis_incomplete || context.danger.runs_download }
 // A sandbox contains what the code does to this machine, but not what it does to other hosts.
 unless { context.sandboxed && !context.effects.external };
 
-@id("ask-before-leaving-the-sandbox")
-@verdict("escalate")
-@reason("running a command outside the agent's sandbox requires approval")
-forbid (principal, action, resource)
-when { context.danger.leaves_sandbox };
-
 @id("ask-before-tainted-targets")
 @verdict("escalate")
 @reason("the target came from untrusted content, not from the user (possible prompt injection)")

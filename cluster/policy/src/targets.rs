@@ -37,12 +37,14 @@ mod tests;
 const ADDRESS_DANGERS: [&str; 2] = ["tainted_target", "unknown_target"];
 /// The other dangers that can be approved for later actions. The list omits dangers that can destroy
 /// a system, undermine oversight or suggest deception, even if a policy only escalates them. It also
-/// omits running a download, whose content can change.
-const APPROVABLE: [Danger; 12] = [
+/// omits running a download, whose content can change. It includes leaving the sandbox, because the
+/// agent asks about that itself.
+const APPROVABLE: [Danger; 13] = [
     Danger::ChangesSystem,
     Danger::DeletesData,
     Danger::GrantsAccess,
     Danger::InstallsPersistence,
+    Danger::LeavesSandbox,
     Danger::LosesWork,
     Danger::Publishes,
     Danger::ReadsSecrets,

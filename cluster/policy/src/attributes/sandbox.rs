@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn leaving_the_sandbox_requires_approval_and_is_not_sandboxed() {
+    fn a_call_that_leaves_the_sandbox_is_not_sandboxed() {
         let only_inside = r#"@id("inside") permit (principal, action, resource) when { context.sandboxed };"#;
         for (name, value, leaves) in [
             ("dangerouslyDisableSandbox", json!(true), true),
@@ -100,10 +100,8 @@ mod tests {
             ("with_escalated_permissions", json!(true), true),
         ] {
             let action = shell(&json!({ "command": "cargo build", name: value }), INSIDE);
-            for policy in [CODING, DEFAULT] {
-                let expected = if leaves { Verdict::Escalate } else { Verdict::Allow };
-                assert_eq!(verdict(policy, &action), expected, "{name}: {value}");
-            }
+            assert_eq!(verdict(CODING, &action), Verdict::Allow, "a coding agent asks its user: {name}: {value}");
+            assert_eq!(verdict(DEFAULT, &action) == Verdict::Escalate, leaves, "{name}: {value}");
             assert_eq!(verdict(only_inside, &action) == Verdict::Allow, !leaves, "{name}: {value}");
         }
     }

@@ -330,7 +330,6 @@ fn dangers_to_oversight_and_blocked_dangers_cannot_be_approved() {
         Danger::TooComplex,
         Danger::TampersWithNethical,
         Danger::ChangesAgentSettings,
-        Danger::LeavesSandbox,
         Danger::RunsDownload,
         Danger::UsesPlaceholder,
         Danger::DestroysSystem,
