@@ -70,7 +70,14 @@ impl Layout {
 /// # Errors
 /// Fails with exit code 2 if the environment names no home directory.
 pub fn private_directories() -> anyhow::Result<Vec<PathBuf>> {
-    Ok(vec![config_directory()?, data_directory()?, PathBuf::from(SYSTEM_CONFIG_DIR), Layout::system().node])
+    let mut directories = vec![config_directory()?, data_directory()?];
+    // A sandbox hides a missing path by creating it, which only root can do in these places.
+    for directory in [PathBuf::from(SYSTEM_CONFIG_DIR), Layout::system().node] {
+        if directory.exists() {
+            directories.push(directory);
+        }
+    }
+    Ok(directories)
 }
 
 /// Returns the user's configuration directory for Nethical.
