@@ -87,7 +87,7 @@ pub fn configure(
     Ok(())
 }
 
-/// Asks the user whether to enable the sandboxes. Returns `false` without a terminal.
+/// Asks the user whether to enable an agent's sandbox. Returns `false` without a terminal.
 fn prompt_to_enable(coding_agent: CodingAgent) -> bool {
     if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
         return false;
@@ -96,10 +96,11 @@ fn prompt_to_enable(coding_agent: CodingAgent) -> bool {
         eprint_line(&format!("the sandbox of {} cannot start: {error}", coding_agent.name()));
         return false;
     }
-    user_presence::prompt_confirmation(
-        "Enable your coding agents' sandboxes? Their shell commands can then write only to the project, cannot read \
-         Nethical's files, and need permission to use the network.",
-    )
+    user_presence::prompt_confirmation(&format!(
+        "Enable the sandbox of {}? Its shell commands can then write only to the project, cannot read Nethical's \
+         files, and need permission to use the network.",
+        coding_agent.name()
+    ))
 }
 
 /// Writes the sandbox settings, and returns the path of their file.
