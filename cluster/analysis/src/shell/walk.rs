@@ -447,7 +447,7 @@ impl<'r> Walker<'r> {
             self.in_subshell(|walker| walker.walk_script(command, &Flow::default()));
         } else if expand::EXECUTED_VARIABLES.contains(&name) || PRELOAD_VARIABLES.contains(&name) {
             self.footprint.mark_incomplete(format_args!("sets {name}, which makes a program run other code"));
-        } else if matches!(name, "CLAUDE_CONFIG_DIR" | "CODEX_HOME") {
+        } else if matches!(name, "CLAUDE_CONFIG_DIR" | "CODEX_HOME" | "COPILOT_HOME" | "GEMINI_CLI_HOME") {
             self.footprint.add_danger_for(
                 Danger::ChangesAgentSettings,
                 name,

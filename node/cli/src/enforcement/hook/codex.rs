@@ -32,7 +32,12 @@ const PROJECT_CONFIG: &str = ".codex/config.toml";
 /// # Errors
 /// Returns the reason why Codex would skip a hook, with a fix.
 pub fn require_trust(settings: &Path, entries: &[(&str, Value)]) -> anyhow::Result<()> {
-    let config = CodingAgent::Codex.settings_path()?.with_file_name("config.toml");
+    // A project's hook is trusted in the user's configuration. Any other hook is in a directory that `CODEX_HOME`
+    // can select, which may not be the current one.
+    let project = settings.parent().filter(|directory| directory.ends_with(".codex")).and_then(Path::parent);
+    let is_in_project = project.is_some_and(|project| std::env::var_os("HOME").is_none_or(|home| home != project));
+    let user_settings = if is_in_project { CodingAgent::Codex.settings_path()? } else { settings.to_owned() };
+    let config = user_settings.with_file_name("config.toml");
     for path in [config.as_path(), Path::new(PROJECT_CONFIG)] {
         let values = read_toml(path)?;
         ensure!(
@@ -50,7 +55,9 @@ pub fn require_trust(settings: &Path, entries: &[(&str, Value)]) -> anyhow::Resu
     for (event, entry) in entries {
         let mut paths = std::iter::once(settings).chain(resolved.as_deref());
         if !paths.any(|path| is_trusted(&config, path, &hooks, event, &entry["hooks"][0]["command"])) {
-            bail!("it has not trusted and enabled the {event} hook. Start Codex and trust the hook with /hooks.");
+            bail!(
+                "it has not trusted and enabled the {event} hook. Start Codex, and trust the hook when it asks or with /hooks."
+            );
         }
     }
     Ok(())

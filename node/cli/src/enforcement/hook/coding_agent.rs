@@ -39,19 +39,18 @@ impl CodingAgent {
 
     /// Returns the path of the agent's user-level settings file.
     pub fn settings_path(self) -> anyhow::Result<PathBuf> {
-        let (variable, directory, file) = match self {
-            Self::ClaudeCode => ("CLAUDE_CONFIG_DIR", ".claude", "settings.json"),
-            Self::Codex => ("CODEX_HOME", ".codex", "hooks.json"),
-            Self::Copilot => ("COPILOT_HOME", ".copilot", "hooks/nethical.json"),
-            // No variable is read for Gemini.
-            Self::Gemini => ("", ".gemini", "settings.json"),
+        let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+        let (configured, default_name, file) = match self {
+            Self::ClaudeCode => (variable("CLAUDE_CONFIG_DIR"), ".claude", "settings.json"),
+            Self::Codex => (variable("CODEX_HOME"), ".codex", "hooks.json"),
+            Self::Copilot => (variable("COPILOT_HOME"), ".copilot", "hooks/nethical.json"),
+            // This variable replaces the home directory, and not the settings directory.
+            Self::Gemini => (variable("GEMINI_CLI_HOME").map(|home| home.join(".gemini")), ".gemini", "settings.json"),
         };
-        let configured = std::env::var(variable).ok().filter(|configured| !configured.is_empty()).map(PathBuf::from);
-        let home = || std::env::var("HOME").ok().map(|home| PathBuf::from(home).join(directory));
-        let directory = configured.or_else(home);
-        Ok(directory
-            .ok_or_else(|| exit_error(Exit::Usage, "HOME is not set; specify the file with --settings"))?
-            .join(file))
+        let Some(directory) = configured.or_else(|| Some(variable("HOME")?.join(default_name))) else {
+            return Err(exit_error(Exit::Usage, "HOME is not set; specify the file with --settings"));
+        };
+        Ok(directory.join(file))
     }
 
     /// Returns the path of the machine-wide settings file on Linux, which overrides user and
@@ -164,7 +163,7 @@ impl CodingAgent {
     pub fn next_step(self) -> &'static str {
         match self {
             Self::ClaudeCode => "next: start Claude Code; /hooks shows the hook",
-            Self::Codex => "next: start Codex and trust the hook with /hooks. Until then Codex ignores it",
+            Self::Codex => "next: start Codex, and trust the hook when it asks. Until then Codex ignores it",
             Self::Copilot => "next: restart Copilot to activate the hook",
             Self::Gemini => "next: restart Gemini CLI; /hooks shows the hook",
         }

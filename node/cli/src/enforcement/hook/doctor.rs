@@ -74,6 +74,9 @@ pub async fn run(format: Format) -> anyhow::Result<()> {
             results.extend(check_nodes(&hook).await);
             // An agent has one sandbox, however many hooks it has.
             let is_first_hook = !hooked_agents.contains(&coding_agent);
+            if !layout.is_system && is_first_hook {
+                results.extend(check_settings_directory(coding_agent, &installation));
+            }
             if !layout.is_system && sandbox::is_supported(coding_agent) && is_first_hook {
                 results.extend(check_sandbox(coding_agent, &installation));
             }
@@ -177,6 +180,29 @@ async fn check_settings(installed: &InstalledHook, hook: &HookClient) -> (CheckS
         }
     }
     (CheckState::Ok, format!("the hook is in {settings}"))
+}
+
+/// Checks that one of an agent's hooks is in the settings file that the agent would read if it were
+/// started from this environment. A variable such as `CODEX_HOME` may select another directory.
+fn check_settings_directory(coding_agent: CodingAgent, installation: &Installation) -> Option<(CheckState, String)> {
+    let used = std::path::absolute(coding_agent.settings_path().ok()?).ok()?;
+    let resolve = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let hooks = || installation.hooks.iter().filter(|hook| hook.coding_agent == coding_agent);
+    if hooks().any(|hook| resolve(&hook.settings) == resolve(&used)) {
+        return None;
+    }
+
+    // With `--settings`, a hook can be installed for one project.
+    let project = resolve(&std::env::current_dir().ok()?);
+    let home = std::env::var_os("HOME").map(|home| resolve(home.as_ref()));
+    let is_in_project =
+        Some(&project) != home.as_ref() && hooks().any(|hook| resolve(&hook.settings).starts_with(&project));
+    let name = coding_agent.name();
+    let detail = format!(
+        "in this environment, {name} reads {}, which has no hook. Run `nethical hook install {name}` here.",
+        used.display()
+    );
+    Some((if is_in_project { CheckState::Warning } else { CheckState::Failed }, detail))
 }
 
 /// Checks that the installed hook allows a harmless call and denies a dangerous one.
