@@ -126,12 +126,7 @@ INTEGRATIONS = [
     Integration(
         "Codex and Gemini CLI", "codex.md", [Variant("codex", hooks.Codex), Variant("gemini", hooks.Gemini)], ONE_PERSON
     ),
-    Integration(
-        "Copilot CLI",
-        "codex.md",
-        [Variant("copilot", hooks.Copilot)],
-        ONE_PERSON | {REDACTED_RESULT: "Copilot ignores the hook's response after a tool has run."},
-    ),
+    Integration("Copilot CLI", "codex.md", [Variant("copilot", hooks.Copilot)], ONE_PERSON),
     Integration("MCP guard, local server", "mcp.md", [Variant("guard-stdio", guard.Stdio)], ONE_PERSON),
     Integration("MCP guard, HTTP server", "mcp.md#guard-an-http-server", [Variant("guard-http", guard.Http)]),
     Integration("Envoy", "envoy.md", [Variant("envoy", envoy.Envoy, EXTERNAL)], REQUESTS_ONLY),

@@ -1,7 +1,7 @@
 """Drivers for `nethical hook run`. Each one sends a coding agent's events, and obeys the responses as that agent does.
 
 A coding agent runs the tool unless it gets the denial that it understands. `tests/agents` tests the real
-Claude Code and Codex.
+agents.
 """
 
 import json
@@ -102,4 +102,4 @@ class Copilot(Hook):
         return permission_denial(response)
 
     def shown_result(self, response, result):
-        return result
+        return response.get("modifiedResult", {}).get("textResultForLlm", result)

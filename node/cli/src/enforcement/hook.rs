@@ -41,7 +41,7 @@ use connection::ConnectionArgs;
 pub use facts::child as facts_child;
 use installed::Installation;
 pub use installed::watch;
-pub use withhold::withheld_result;
+pub use withhold::{copilot_replacement, withheld_result};
 
 /// Authorize the tool calls of coding agents such as Claude Code.
 #[derive(Debug, Subcommand)]

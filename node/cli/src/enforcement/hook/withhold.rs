@@ -63,9 +63,13 @@ pub fn response(coding_agent: CodingAgent, result: &str, explanation: &str) -> V
         }),
         CodingAgent::Codex => json!({ "decision": "block", "reason": reason, "systemMessage": explanation }),
         CodingAgent::Gemini => json!({ "decision": "deny", "reason": reason, "systemMessage": explanation }),
-        // Copilot ignores the response after a tool has run.
-        CodingAgent::Copilot => json!({ "systemMessage": explanation }),
+        CodingAgent::Copilot => copilot_replacement(&reason),
     }
+}
+
+/// Builds the response with which Copilot's model reads `text` instead of a tool's result.
+pub fn copilot_replacement(text: &str) -> Value {
+    json!({ "modifiedResult": { "resultType": "success", "textResultForLlm": text } })
 }
 
 #[cfg(test)]

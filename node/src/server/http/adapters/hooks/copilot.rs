@@ -1,12 +1,13 @@
 //! The hook protocol of GitHub Copilot's CLI and cloud agent, based on the [hooks
-//! reference](https://docs.github.com/en/copilot/reference/hooks-reference). It has not been tested
-//! against Copilot itself.
+//! reference](https://docs.github.com/en/copilot/reference/hooks-reference). The CLI was tested in
+//! version 1.0.102, and the cloud agent has not been tested.
 //!
-//! A failed hook never stops Copilot, so every response has status 200. Copilot ignores hook
-//! responses after a tool has run.
+//! A failed hook never stops Copilot, so every response has status 200. A hook can replace a
+//! tool's result with `modifiedResult`, but not the error of a tool that failed.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
+use nethical_cli::enforcement::hook::copilot_replacement;
 use nethical_protocol::json::Json;
 
 use super::super::ruling::{EnforcedDecision, Ruling};
@@ -18,7 +19,7 @@ pub(super) const PROTOCOL: HookProtocol = HookProtocol {
     default_agent: "copilot",
     can_wait_for_approval: false,
     shows_messages: false,
-    can_replace_results: false,
+    can_replace_results: true,
     needs_status_200: true,
     usage_format: None,
     tool_call_response,
@@ -35,6 +36,17 @@ fn tool_call_response(enforced: &EnforcedDecision, _: &HookParams) -> Json {
     }
 }
 
-fn observation_response(_: &Event<'_>, _: Inspection<'_>) -> Json {
-    parse_json("{}")
+fn observation_response(event: &Event<'_>, inspection: Inspection<'_>) -> Json {
+    let text = match inspection {
+        Inspection::Unchanged { .. } | Inspection::Uninspected(_) => return parse_json("{}"),
+        _ if event.tool_response.is_none() => return parse_json("{}"),
+        Inspection::Withheld(explanation) => explanation.to_owned(),
+        Inspection::Redacted { content, notice, .. } => {
+            let result: Value = serde_json::from_str(content).unwrap_or_default();
+            // The spelling of the field depends on that of the event's name in the settings.
+            let text = result["text_result_for_llm"].as_str().or(result["textResultForLlm"].as_str());
+            format!("{}\n\n{notice}", text.unwrap_or(content))
+        }
+    };
+    Json::from_serializable(&copilot_replacement(&text))
 }
