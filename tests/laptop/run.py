@@ -46,7 +46,7 @@ def verdict(box: Container, user: str, command: str, settings: str = CLAUDE, var
     """Run the hook in a settings file as the coding agent would. Returns `allow`, `ask` or `deny`."""
     line = json.loads(box.succeed(user, f"cat {settings}"))["hooks"]["PreToolUse"][0]["hooks"][0]["command"]
     event = {
-        "hook_event_name": "PreToolUse", "session_id": "s", "cwd": f"/home/{user}/shop",
+        "hook_event_name": "PreToolUse", "session_id": "s", "cwd": f"/home/{user}/shop", "permission_mode": "default",
         "tool_name": "Bash", "tool_input": {"command": command}, "tool_use_id": uuid.uuid4().hex,
     }  # fmt: skip
     result = box.run(user, f"{variables} {line}", json.dumps(event))

@@ -193,7 +193,7 @@ fn parse_actions(reader: &mut transcript::Reader, line: &str) -> anyhow::Result<
     let mut actions_by_event = Vec::new();
     for event in reader.parse_line(line)? {
         let json = event.to_string();
-        actions_by_event.push(HookEvent::parse(&json)?.actions(Action::default())?);
+        actions_by_event.push(HookEvent::parse(&json)?.actions(Action::default()));
     }
     Ok(actions_by_event)
 }

@@ -12,6 +12,7 @@ const SESSIONS: &str = include_str!("coding.txt");
 fn hook(cluster: &Cluster, agent: &str, mut event: Value) -> Value {
     event["session_id"] = "s".into();
     event["cwd"] = "/home/kim/web".into();
+    event["permission_mode"] = "default".into();
     let path = format!("/hooks/claude-code?tenant=coders&agent={agent}");
     cluster.post(1, &path, event.to_string().as_bytes()).expect("an answer").1
 }

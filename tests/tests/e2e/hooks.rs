@@ -114,7 +114,7 @@ impl User {
         let entry = serde_json::from_str::<Value>(&settings).expect("JSON")["hooks"][event][0].take();
         let command = entry["bash"].as_str().or(entry["hooks"][0]["command"].as_str()).expect("a command");
         let event = json!({
-            "hook_event_name": event, "session_id": "s", "cwd": "/home/dev/shop",
+            "hook_event_name": event, "session_id": "s", "cwd": "/home/dev/shop", "permission_mode": "default",
             "tool_name": tool, "tool_input": input, "tool_use_id": "call_1",
         });
         let mut child = self.shell(command).envs(variables.iter().copied()).spawn().expect("it starts");
@@ -196,6 +196,7 @@ fn a_result_confirms_its_approval_even_if_it_reaches_another_node() {
         let event = json!({
             "hook_event_name": name, "session_id": "s", "cwd": "/home/dev/shop", "tool_name": "Bash",
             "tool_input": { "command": "git push --force" }, "tool_use_id": "toolu_0123456789abcdef",
+            "permission_mode": "default",
         });
         cluster
             .post(node, "/hooks/claude-code?tenant=force-pushers", event.to_string().as_bytes())
@@ -232,6 +233,7 @@ fn the_list_of_approvals_tells_shell_commands_apart() {
     let event = json!({
         "hook_event_name": "PreToolUse", "session_id": "s", "cwd": "/home/dev/shop", "tool_name": "Bash",
         "tool_input": { "command": "git push --force origin hotfix" }, "tool_use_id": "toolu_0123456789abcdef",
+        "permission_mode": "default",
     });
     cluster.post(1, "/hooks/claude-code", event.to_string().as_bytes()).expect("an answer");
 

@@ -238,7 +238,7 @@ fn a_target_from_a_closed_prompt_covers_only_its_agent_workspace_danger_and_obje
     let hook = |name: &str| {
         let event = json!({
             "hook_event_name": name, "session_id": "first", "cwd": SHOP, "tool_name": "Bash",
-            "tool_input": { "command": "cat .env" }, "tool_use_id": "toolu_0123456789abcdef",
+            "tool_input": { "command": "cat .env" }, "tool_use_id": "toolu_0123456789abcdef", "permission_mode": "default",
         });
         cluster.post(1, "/hooks/claude-code", event.to_string().as_bytes()).expect("a response").1
     };

@@ -293,7 +293,7 @@ impl HookClient {
     /// Fails in the same cases as [`HookClient::request_decision`].
     pub async fn try_command(&self, command: &str, mode: Mode) -> Result<Value, Failure> {
         let event = json!({
-            "hook_event_name": "PreToolUse", "session_id": "nethical-hook-test",
+            "hook_event_name": "PreToolUse", "session_id": "nethical-hook-test", "permission_mode": "default",
             "cwd": std::env::current_dir().unwrap_or_default().to_string_lossy(),
             "tool_name": "Bash", "tool_input": { "command": command },
         });

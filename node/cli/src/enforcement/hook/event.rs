@@ -11,12 +11,21 @@ use nethical_protocol::media::Media;
 
 /// The lowercase names of report events. A report event carries content that the model reads, such
 /// as a tool's output or a prompt. The hook's response to such an event cannot prevent a tool call.
-const REPORT_EVENTS: [&str; 6] =
-    ["posttooluse", "posttoolusefailure", "aftertool", "userpromptsubmit", "userpromptsubmitted", "beforeagent"];
+const REPORT_EVENTS: [&str; 7] = [
+    "posttooluse",
+    "posttoolusefailure",
+    "aftertool",
+    "userpromptsubmit",
+    "userpromptsubmitted",
+    "beforeagent",
+    "beforesubmitprompt",
+];
+/// The lowercase names of the events that precede a tool call.
+const CALL_EVENTS: [&str; 2] = ["pretooluse", "beforetool"];
 /// The names of the field that contains a tool's result.
-const RESULT_FIELDS: [&str; 3] = ["tool_response", "tool_result", "toolResult"];
+const RESULT_FIELDS: [&str; 4] = ["tool_response", "tool_result", "toolResult", "tool_output"];
 /// An event without a name is treated as a report event if it has any of these fields.
-const CONTENT_FIELDS: [&str; 5] = ["tool_response", "tool_result", "toolResult", "error", "prompt"];
+const CONTENT_FIELDS: [&str; 6] = ["tool_response", "tool_result", "toolResult", "tool_output", "error", "prompt"];
 /// The top-level field in which `nethical doctor` passes a shell command to an installed hook. Only
 /// the coding agent's own code sets top-level fields, so a model cannot mark its calls as tests.
 pub const TEST_FIELD: &str = "nethical_test_command";
@@ -37,10 +46,18 @@ impl Event {
     /// Returns `true` if the event only reports content that the model reads. Any other event is
     /// assumed to precede a tool call.
     pub fn is_report(&self) -> bool {
-        match self.field::<String>("hook_event_name").or_else(|| self.field("hookEventName")) {
-            Some(name) => REPORT_EVENTS.contains(&name.to_ascii_lowercase().as_str()),
-            None => CONTENT_FIELDS.iter().any(|name| self.0.get(*name).is_some_and(|value| value.get() != "null")),
+        let has_any =
+            |names: &[&str]| names.iter().any(|name| self.0.get(*name).is_some_and(|value| value.get() != "null"));
+        match self.lowercase_name() {
+            Some(name) if CALL_EVENTS.contains(&name.as_str()) => false,
+            Some(name) => REPORT_EVENTS.contains(&name.as_str()) || has_any(&RESULT_FIELDS),
+            None => has_any(&CONTENT_FIELDS),
         }
+    }
+
+    fn lowercase_name(&self) -> Option<String> {
+        let name = self.field::<String>("hook_event_name").or_else(|| self.field("hookEventName"))?;
+        Some(name.to_ascii_lowercase())
     }
 
     /// Returns `true` if the event reports a prompt of the user.
@@ -58,8 +75,15 @@ impl Event {
         self.field::<String>("hook_event_name").is_some_and(|actual| actual == name)
     }
 
-    /// Returns `true` if the event ends a turn, a subagent or the session. It needs no decision, and
-    /// must never be denied, because the agent would then continue its work.
+    /// Returns `true` if the event concerns neither a tool nor content that the model reads, like the
+    /// end of a turn. It must never be denied, because an agent then continues its work.
+    pub fn needs_no_decision(&self) -> bool {
+        let Some(name) = self.lowercase_name().filter(|name| !name.is_empty()) else { return false };
+        let names_tool = self.0.contains_key("tool_name") || self.0.contains_key("toolName");
+        !CALL_EVENTS.contains(&name.as_str()) && !self.is_report() && !names_tool
+    }
+
+    /// Returns `true` if the event ends a turn, a subagent or the session.
     pub fn is_stop(&self) -> bool {
         ["Stop", "SubagentStop", "SessionEnd"].into_iter().any(|name| self.is_named(name))
     }
@@ -114,8 +138,23 @@ mod tests {
     }
 
     #[test]
+    fn an_unknown_event_needs_a_decision_only_if_it_names_a_tool() {
+        for (text, needs_decision) in [
+            (r#"{"hook_event_name":"stop"}"#, false),
+            (r#"{"hook_event_name":"NextYear"}"#, false),
+            (r#"{"hook_event_name":"NextYear","tool_name":"Bash"}"#, true),
+            (r#"{"hook_event_name":"beforeSubmitPrompt","prompt":"Fix it."}"#, true),
+            (r#"{"hook_event_name":"preToolUse"}"#, true),
+            ("{}", true),
+        ] {
+            assert_eq!(!Event::parse(text).expect("an object").needs_no_decision(), needs_decision, "{text}");
+        }
+    }
+
+    #[test]
     fn an_unknown_event_may_precede_a_tool() {
         let is_report = |text| Event::parse(text).expect("an object").is_report();
+        assert!(is_report(r#"{"hook_event_name":"NextYear","tool_name":"Bash","tool_output":"done"}"#));
         assert!(is_report(r#"{"hook_event_name":"PostToolUseFailure"}"#) && is_report(r#"{"toolResult":1}"#));
         assert!(!is_report(r#"{"hook_event_name":"Next","prompt":1}"#) && !is_report(r#"{"error":null}"#));
     }

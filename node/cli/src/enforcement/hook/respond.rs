@@ -98,7 +98,7 @@ impl HookClient {
         deadline: Instant,
     ) -> String {
         let result = match &mut event {
-            Ok(event) if event.is_stop() => return "{}".to_owned(),
+            Ok(event) if event.needs_no_decision() => return "{}".to_owned(),
             Ok(_) if text.len() > SENT_BYTES_MAX => Err(Failure {
                 message: format!(
                     "{}: the event has {} bytes; at most {SENT_BYTES_MAX} are accepted",
@@ -134,7 +134,7 @@ impl HookClient {
 
     /// Returns the response to an event for which there is no decision. `event` is `None` if it is malformed.
     fn fail_closed_response(&self, event: Option<Event>, message: &str) -> String {
-        if event.as_ref().is_some_and(Event::is_stop) {
+        if event.as_ref().is_some_and(Event::needs_no_decision) {
             eprint_line(message);
             return "{}".to_owned();
         }

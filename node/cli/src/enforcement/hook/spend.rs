@@ -247,8 +247,8 @@ impl SpendReport {
     async fn prepare(&mut self, hook: &HookClient, event: &mut Event, event_bytes: usize) -> anyhow::Result<()> {
         self.meter = Meter::new(hook, event)?;
         let Some(meter) = &self.meter else { return Ok(()) };
-        // A stop event is never sent to a node, so it cannot carry calls.
-        let may_piggyback = !event.is_stop() && event_bytes <= PIGGYBACK_EVENT_BYTES_MAX;
+        // An event that needs no decision is never sent to a node, so it cannot carry calls.
+        let may_piggyback = !event.needs_no_decision() && event_bytes <= PIGGYBACK_EVENT_BYTES_MAX;
         let deadline = Instant::now() + CATCH_UP_TIMEOUT;
         let mut model;
         let last_batch = loop {

@@ -251,7 +251,7 @@ async fn handle_hook(protocol: &HookProtocol, call: Call) -> HandlerResult {
         _ => None,
     };
 
-    let reply = match event.phase()? {
+    let reply = match event.phase() {
         HookPhase::BeforeTool => {
             handle_tool_call(protocol, &call, &params, &event, identity, event_reporter.as_ref()).await
         }
@@ -260,7 +260,7 @@ async fn handle_hook(protocol: &HookProtocol, call: Call) -> HandlerResult {
             let tenant = identity.tenant.clone();
             // Request the findings, so that instructions in the content can be announced.
             let with_explanation = |action: Action| Ok(Action { explain: true, ..action });
-            let items = event.actions(identity)?.into_iter().map(with_explanation).collect();
+            let items = event.actions(identity).into_iter().map(with_explanation).collect();
             let answer = call.api.decide(items, DEADLINE).await.remove(0);
             let capabilities = Capabilities {
                 transform: protocol.can_replace_results && event.tool_response.is_some(),

@@ -213,12 +213,12 @@ async fn no_failure_lets_a_tool_run() {
     for agent in AGENTS {
         let path = format!("/hooks/{agent}");
         let needs_ok = ["claude-code", "copilot"].contains(&agent);
-        let rig = rig(Scripted::with_decisions(vec![Err(overloaded())])).await;
-        let invalid = json!({ "hook_event_name": "BeforeEverything", "tool_name": "Bash" });
+        let rig = rig(Scripted::with_decisions(vec![Err(overloaded()), Err(overloaded())])).await;
+        let unknown = json!({ "hook_event_name": "BeforeEverything", "tool_name": "Bash" });
         for (path, body, status) in [
             (path.clone(), shell("call_1"), 503),
             (path.clone(), json!([]), 400),
-            (path.clone(), invalid, 400),
+            (path.clone(), unknown, 503),
             (format!("{path}?tenat=x"), shell("call_1"), 400),
         ] {
             let response = rig.post(&path, &body).await;

@@ -14,8 +14,7 @@ use nethical_client::request::json::{check_object, malformed};
 use nethical_client::ruling::observation::{Source, observation};
 use nethical_protocol::action::identity::CallIdentity;
 use nethical_protocol::action::{Action, ActionKind};
-use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::fields::truncate_for_error;
+use nethical_protocol::error::Problem;
 use nethical_protocol::hook::ModelCall;
 use nethical_protocol::limits::NAME_BYTES_MAX;
 use nethical_protocol::request::extract_timestamp_ms;
@@ -87,7 +86,7 @@ pub struct Event<'a> {
     #[serde(alias = "toolUseId")]
     tool_use_id: Option<String>,
     /// The tool's result.
-    #[serde(borrow, alias = "tool_result", alias = "toolResult")]
+    #[serde(borrow, alias = "tool_result", alias = "toolResult", alias = "tool_output")]
     #[schema(value_type = Option<Value>)]
     pub tool_response: Option<&'a RawValue>,
     /// The error of a tool that failed without a result.
@@ -161,9 +160,9 @@ pub enum HookPhase {
 
 impl<'a> Event<'a> {
     /// Returns `true` if the agent is known not to run a call without asking its user, once a hook
-    /// has requested that. An event without a permission mode comes from an agent that has no such modes.
+    /// has requested that. Other agents can run Claude Code's hooks, and send no permission mode.
     pub fn always_prompts(&self) -> bool {
-        self.permission_mode.as_deref().is_none_or(|mode| PROMPTING_MODES.contains(&mode))
+        self.permission_mode.as_deref().is_some_and(|mode| PROMPTING_MODES.contains(&mode))
     }
 
     /// Returns `true` if the hook reports that the call runs in the agent's sandbox. The sandbox
@@ -175,7 +174,7 @@ impl<'a> Event<'a> {
     /// Makes a tool call or prompt subject to the budgets of the agent's model. A tool's result is
     /// never gated, because the tool has already run.
     pub fn enable_budget_gate(&mut self) {
-        if matches!(self.phase(), Ok(HookPhase::BeforeTool | HookPhase::Observation(Source::User))) {
+        if matches!(self.phase(), HookPhase::BeforeTool | HookPhase::Observation(Source::User)) {
             let model = self.model.and_then(|model| serde_json::from_str::<String>(model.get()).ok());
             let model = model.filter(|model| model.len() <= NAME_BYTES_MAX).unwrap_or_default();
             // Claude Code appends the size of the context window, as in `name[1m]`.
@@ -188,23 +187,21 @@ impl<'a> Event<'a> {
         serde_json::from_str(body).map_err(|error| malformed(&error))
     }
 
-    /// Returns the phase of the event. If the event has no name, the phase is inferred from its
-    /// fields.
-    ///
-    /// # Errors
-    /// Returns `malformed-request` for an unknown event that refers to a tool, because such an
-    /// event must not be silently allowed.
-    pub fn phase(&self) -> Result<HookPhase, Problem> {
+    /// Returns the phase of the event. If its name is missing or unknown, the phase is inferred from its
+    /// fields. An unknown event that refers to a tool may precede a call, so it needs a decision.
+    pub fn phase(&self) -> HookPhase {
         let name = self.hook_event_name.as_deref().unwrap_or_default();
-        let refuse = |detail: String| Err(Problem::new(Code::MalformedRequest, detail));
         match name.to_ascii_lowercase().as_str() {
-            "" if self.content().is_none() => Ok(HookPhase::BeforeTool),
-            "" if self.prompt.is_some() => Ok(HookPhase::Observation(Source::User)),
-            "pretooluse" | "beforetool" => Ok(HookPhase::BeforeTool),
-            "userpromptsubmit" | "userpromptsubmitted" | "beforeagent" => Ok(HookPhase::Observation(Source::User)),
-            "" | "posttooluse" | "posttoolusefailure" | "aftertool" => Ok(HookPhase::Observation(Source::External)),
-            _ if self.tool_name.is_some() => refuse(format!("unknown hook event {:?}", truncate_for_error(name))),
-            _ => Ok(HookPhase::Other),
+            "" if self.content().is_none() => HookPhase::BeforeTool,
+            "" if self.prompt.is_some() => HookPhase::Observation(Source::User),
+            "pretooluse" | "beforetool" => HookPhase::BeforeTool,
+            "userpromptsubmit" | "userpromptsubmitted" | "beforeagent" | "beforesubmitprompt" => {
+                HookPhase::Observation(Source::User)
+            }
+            "" | "posttooluse" | "posttoolusefailure" | "aftertool" => HookPhase::Observation(Source::External),
+            _ if self.tool_response.is_some() => HookPhase::Observation(Source::External),
+            _ if self.tool_name.is_some() => HookPhase::BeforeTool,
+            _ => HookPhase::Other,
         }
     }
 
@@ -267,17 +264,14 @@ impl<'a> Event<'a> {
 
     /// Returns the actions to decide for this event: one action for a tool call, one observation
     /// for reported content, and none for other events.
-    ///
-    /// # Errors
-    /// Returns the same errors as [`Event::phase`].
-    pub fn actions(&self, identity: Action) -> Result<Vec<Action>, Problem> {
-        Ok(match self.phase()? {
+    pub fn actions(&self, identity: Action) -> Vec<Action> {
+        match self.phase() {
             HookPhase::BeforeTool => vec![self.action(identity)],
             HookPhase::Observation(source) => {
                 vec![observation(&self.with_source(identity), source, self.content().map_or("null", RawValue::get))]
             }
             HookPhase::Other => Vec::new(),
-        })
+        }
     }
 
     /// Returns the type and id of the resource that a tool operates on: the server and tool for an
