@@ -8,6 +8,9 @@ use super::{Flow, Invocation, Word, command_line, first_text, is_in};
 use crate::Danger;
 use crate::{Effects, Footprint};
 
+/// Options with which an interpreter that has no script does some work and exits, as `node --test` does.
+const BATCH_OPTIONS: &str = "S h m modules ini info run test v8-options";
+
 /// Analyses `sh -c TEXT`, `sh SCRIPT`, or a shell that reads commands from standard input.
 pub(super) fn analyse_sh(call: &Invocation<'_>, footprint: &mut Footprint) -> Flow {
     let (args, rest) = Args::parse_leading(call.words, "o O rcfile init-file");
@@ -28,8 +31,17 @@ pub(super) fn analyse_sh(call: &Invocation<'_>, footprint: &mut Footprint) -> Fl
             if args.has("i") && call.input.text.is_none() && !call.input.is_absent() {
                 footprint.add_danger(Danger::OpensBackdoor, "runs commands from a pipe (possible reverse shell)");
             }
+            check_interactive(call, footprint);
             call.analyse_stdin_as_code("sh", footprint)
         }
+    }
+}
+
+/// Reports a shell or interpreter that waits for commands, if the action supplies none. An agent can then type
+/// them into its terminal, and Codex sends no hook event for that.
+fn check_interactive(call: &Invocation<'_>, footprint: &mut Footprint) {
+    if call.input.is_absent() && !footprint.is_in_script() {
+        super::report_interactive_shell(call.name, footprint);
     }
 }
 
@@ -101,6 +113,10 @@ pub(super) fn analyse_interpreter(
     footprint: &mut Footprint,
 ) -> Flow {
     let (args, rest) = Args::parse_leading(call.words, &format!("{code_options} {value_options}"));
+    // For the other interpreters, `-i` edits files in place.
+    if matches!(language, "python" | "javascript" | "lua") && args.has("i interactive") {
+        check_interactive(call, footprint);
+    }
     let lines: Vec<&str> = args.occurrences(code_options).map(|option| option.value).collect();
     if !lines.is_empty() {
         // `perl -pi -e …` edits its files in place.
@@ -143,7 +159,12 @@ pub(super) fn analyse_interpreter(
         Some(script) if script.text != "-" && script.text != "/dev/stdin" => {
             call.analyse_script_file(script, language, footprint)
         }
-        _ => call.analyse_stdin_as_code(language, footprint),
+        _ => {
+            if !args.has(BATCH_OPTIONS) {
+                check_interactive(call, footprint);
+            }
+            call.analyse_stdin_as_code(language, footprint)
+        }
     }
 }
 
@@ -154,7 +175,12 @@ pub(super) fn analyse_deno(call: &Invocation<'_>, footprint: &mut Footprint) -> 
         [verb, script, ..] if verb.text == "run" && script.text != "-" => {
             call.analyse_script_file(script, "javascript", footprint)
         }
-        [] => call.analyse_stdin_as_code("javascript", footprint),
+        [] => {
+            if !args.has("V h help version") {
+                check_interactive(call, footprint);
+            }
+            call.analyse_stdin_as_code("javascript", footprint)
+        }
         _ => Flow::default(),
     }
 }

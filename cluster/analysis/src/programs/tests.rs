@@ -581,3 +581,22 @@ proptest! {
         run_command(&words, &Flow::default());
     }
 }
+
+fn dangers_of(command: &str) -> Vec<Danger> {
+    let mut footprint = Footprint::default();
+    crate::languages::analyse_source(command, crate::languages::SHELL, &Flow::default(), &mut footprint);
+    footprint.findings.iter().map(|finding| finding.danger).collect()
+}
+
+#[test]
+fn a_shell_or_interpreter_that_waits_for_commands_is_reported() {
+    for command in
+        ["bash", "bash --norc", "sh -s", "env A=1 zsh -l", "sh -c bash", "python3", "python -i app.py", "node", "irb"]
+    {
+        assert!(dangers_of(command).contains(&Danger::AnalysisIncomplete), "{command}");
+    }
+    for command in ["bash build.sh", "echo ls | sh", "python3 - <<E\nprint(1)\nE", "python -V", "node --test", "php -m"]
+    {
+        assert_eq!(dangers_of(command), [], "{command}");
+    }
+}

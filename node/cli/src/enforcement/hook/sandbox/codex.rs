@@ -121,6 +121,7 @@ pub(super) fn require_intact(user_file: &Path, project: &Path, protected: &Prote
 pub(super) fn inspect_command(event: &mut Event, hidden: &[PathBuf]) -> Option<bool> {
     let transcript = event.field::<PathBuf>("transcript_path")?;
     let tail = read_tail(&transcript).ok()?;
+    // In code mode, the model calls tools from JavaScript, and the transcript has no such record.
     let call = find_last_record(&tail, "function_call", "call_id", &event.field::<String>("tool_use_id")?)?;
     let arguments: Value = serde_json::from_str(call["payload"]["arguments"].as_str()?).ok()?;
     let turn = event.field::<String>("turn_id").and_then(|id| find_last_record(&tail, "turn_context", "turn_id", &id));
@@ -134,7 +135,8 @@ pub(super) fn inspect_command(event: &mut Event, hidden: &[PathBuf]) -> Option<b
     }
     let escalation = &arguments[ESCALATION_ARGUMENT];
     if escalation.is_null() || *escalation == "use_default" {
-        return Some(is_confining(profile, hidden, &transcript));
+        // Rules cannot check what is typed into a terminal, so an open shell needs approval in a sandbox too.
+        return Some(arguments["tty"] != true && is_confining(profile, hidden, &transcript));
     }
     // Without a sandbox, a request to leave it has no effect.
     if profile["type"] != "disabled" {
@@ -286,5 +288,10 @@ mod tests {
         let (_, added) =
             inspected(&profile("/srv", "write"), "t1", &json!({ "cmd": "make", DIRECTORY_ARGUMENT: "/srv/api" }));
         assert_eq!(added, json!({ DIRECTORY_ARGUMENT: "/srv/api" }));
+    }
+
+    #[test]
+    fn a_command_on_a_terminal_is_not_sandboxed() {
+        assert!(!inspected(&profile("/srv", "write"), "t1", &json!({ "cmd": "bash", "tty": true })).0);
     }
 }
