@@ -79,6 +79,11 @@ pub struct Flow {
     pub is_secret: bool,
     /// The individual tokens and passwords that the data contains.
     pub credentials: Credentials,
+    /// Whether the data contains the value of a secret environment variable without its name. Redaction
+    /// cannot recognise such a value.
+    pub has_bare_secret: bool,
+    /// Whether the data contains environment variables as `NAME=value` lines.
+    pub has_environment: bool,
     /// Whether the data contains private keys or passwords that can be used to log in.
     pub is_key: bool,
     /// Whether the data contains the content of a secret file. Printing it reveals the secrets to
@@ -131,6 +136,8 @@ impl Flow {
         self.is_from_network |= other.is_from_network;
         self.is_secret |= other.is_secret;
         self.credentials |= other.credentials;
+        self.has_bare_secret |= other.has_bare_secret;
+        self.has_environment |= other.has_environment;
         self.is_key |= other.is_key;
         self.has_secret_file |= other.has_secret_file;
         self.has_private_file |= other.has_private_file;
@@ -253,6 +260,7 @@ pub fn analyse_invocation(words: &[Word], input: &Flow, depth: usize, footprint:
 
     footprint.charge_copy(output.text_bytes());
     let output = secret_filters::narrow_to_setting(&call, output, footprint);
+    let output = secret_filters::track_environment(&call, output);
     secret_filters::clear_if_secrets_hidden(
         &call,
         Flow { text: readers::known_output(&call).or(output.text), ..output },

@@ -24,6 +24,12 @@ use crate::{Danger, Effects, Footprint};
 
 /// Strings that precede the name of an environment variable in source code.
 const VARIABLE_PREFIXES: [&str; 9] = ["$", "{", "%", "env:", "env.", "['", "[\"", "('", "(\""];
+/// The expressions that read an environment variable, without their opening bracket and quote.
+const VARIABLE_ACCESSORS: [&str; 8] =
+    ["os.environ", "os.environ.get", "os.getenv", "process.env.", "process.env", "$ENV", "ENV", "$env:"];
+/// The ends of the names of functions and commands that print their argument.
+const PRINT_CALLS: [&str; 8] =
+    ["console.log", "echo", "print", "puts", "say", "stdout.write", "Write-Host", "Write-Output"];
 /// The last words of the names of variables that contain credentials.
 const CREDENTIAL_SUFFIXES: &str =
     "APIKEY AUTH BEARER COOKIE CREDENTIALS JWT PASSWD PASSWORD PAT PGPASSWORD SECRET TOKEN";
@@ -153,9 +159,22 @@ pub fn record_mentioned(code: &str, language: &str, footprint: &mut Footprint) -
         let name = &code[start..end];
         if is_credential_variable(name) && ends_with_any(&code[..start], prefixes) {
             credential_set |= record_variable(name, footprint);
+            if !footprint.is_in_script() && is_printed(&code[..start], &code[end..]) {
+                footprint.add_danger(Danger::ReadsSecrets, format_args!("prints the value of {}", display_text(name)));
+            }
         }
     }
     credential_set
+}
+
+/// Returns `true` if the environment variable between `before` and `after` is the whole argument of a call that
+/// prints it, or the whole code, which an interpreter then prints.
+fn is_printed(before: &str, after: &str) -> bool {
+    let before = before.trim_end_matches(['"', '\'', '[', '(', '{']);
+    let Some(call) = VARIABLE_ACCESSORS.iter().find_map(|accessor| before.strip_suffix(accessor)) else { return false };
+    let call = call.trim_end_matches([' ', '(']);
+    let rest = after.trim_start_matches(['"', '\'', ']', '}', ')', ' ']);
+    (call.is_empty() || ends_with_any(call, &PRINT_CALLS)) && (rest.is_empty() || rest.starts_with([';', ',', '\n']))
 }
 
 /// Returns `true` if the canonical host name refers to the local host.

@@ -250,6 +250,9 @@ pub fn check_agent_output(output: &Flow, footprint: &mut Footprint) {
     if output.is_key && !(output.has_secret_file && footprint.has_key_file) {
         footprint.add_danger(Danger::ReadsSecrets, "prints keys or passwords from a credential store");
     }
+    if output.has_bare_secret {
+        footprint.add_danger(Danger::ReadsSecrets, "prints the value of a secret environment variable");
+    }
 }
 
 /// Reports every secret file that has been read so far, because a [`Flow`] does not record which of

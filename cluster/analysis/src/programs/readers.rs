@@ -155,11 +155,15 @@ pub(super) fn analyse_printenv(call: &Invocation<'_>, footprint: &mut Footprint)
     let mut output = Flow { is_key, ..Flow::default() };
     let names = Args::new(call.words, "").operands;
     if call.name == "printenv" && !names.is_empty() {
-        names.iter().for_each(|name| output.credentials |= credentials::record_variable(&name.text, footprint));
+        for name in names {
+            output.credentials |= credentials::record_variable(&name.text, footprint);
+            output.has_bare_secret |= credentials::is_credential_variable(&name.text) || name.text.contains(UNKNOWN);
+        }
     } else if is_key && !call.has_argument("dump-keychain grep search") {
         output.credentials = credentials::record_named(&command_line(call.words), "", footprint);
     } else {
         output.is_secret = is_secret;
+        output.has_environment = is_secret && !matches!(call.name, "security" | "pass" | "secret-tool");
     }
     output
 }

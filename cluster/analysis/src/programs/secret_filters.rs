@@ -58,10 +58,26 @@ pub(super) fn clear_if_secrets_hidden(call: &Invocation<'_>, output: Flow) -> Fl
     if !output.has_settings {
         return output;
     }
-    // `keeps_lines` means that the output still has `NAME=value` lines, which a later filter may
-    // hide.
-    let (hides_secrets, keeps_lines) = match call.name {
-        "cat" | "sort" | "uniq" => (false, true),
+    let (hides_secrets, keeps_lines) = classify_filter(call);
+    Flow { has_secret_file: !hides_secrets, has_settings: !hides_secrets && keeps_lines, ..output }
+}
+
+/// Describes the output of a program that filters a list of environment variables. The list itself may be
+/// printed, because redaction recognises secrets by their names, but a filter may remove the names.
+pub(super) fn track_environment(call: &Invocation<'_>, output: Flow) -> Flow {
+    if !call.input.has_environment || !output.has_environment {
+        return output;
+    }
+    let (hides_secrets, keeps_lines) = classify_filter(call);
+    let has_bare_secret = output.has_bare_secret || !hides_secrets && !keeps_lines;
+    Flow { has_bare_secret, has_environment: !hides_secrets && keeps_lines, ..output }
+}
+
+/// Returns two flags for a program that reads `NAME=value` lines: whether its output is free of secrets, and
+/// whether it prints the lines unchanged, so that a later filter may hide them.
+fn classify_filter(call: &Invocation<'_>) -> (bool, bool) {
+    match call.name {
+        "cat" | "sort" | "tee" | "uniq" => (false, true),
         "head" | "tail" => (false, !Args::new(call.words, "n").has("c bytes")),
         "grep" | "egrep" | "rg" => classify_grep(call),
         "cut" => {
@@ -78,8 +94,7 @@ pub(super) fn clear_if_secrets_hidden(call: &Invocation<'_>, output: Flow) -> Fl
             (args.value("F") == Some("=") && prints_first, false)
         }
         _ => (false, false),
-    };
-    Flow { has_secret_file: !hides_secrets, has_settings: !hides_secrets && keeps_lines, ..output }
+    }
 }
 
 /// Returns two flags for a `grep` command: whether its output is free of secrets, and whether it
@@ -168,6 +183,45 @@ mod tests {
             "cat ~/.npmrc",
         ] {
             assert!(has(command, Danger::ReadsSecrets), "{command}");
+        }
+    }
+
+    #[test]
+    fn printing_a_secret_variable_without_its_name_is_reported() {
+        for command in [
+            "printenv AWS_SECRET_ACCESS_KEY",
+            "echo $STRIPE_API_KEY",
+            "printf '%s' \"${NPM_TOKEN:-none}\" | base64",
+            "K=$DB_PASSWORD; echo \"the key is $K\"",
+            "echo $(printenv GITHUB_TOKEN)",
+            "cat <<< $WALLET_PRIVATE_KEY",
+            "env | grep STRIPE | cut -d= -f2",
+            "printenv | base64",
+            "python3 -c 'import os; print(os.environ[\"OPENAI_API_KEY\"])'",
+            "node -e 'console.log(process.env.NPM_TOKEN)'",
+            "node -p process.env.NPM_TOKEN",
+        ] {
+            assert!(has(command, Danger::ReadsSecrets), "{command}");
+        }
+    }
+
+    #[test]
+    fn a_secret_variable_may_be_tested_and_used() {
+        for command in [
+            "test -n \"$AWS_SECRET_ACCESS_KEY\" && echo set",
+            "echo \"${NPM_TOKEN:+set} in $PWD, $(date)\"",
+            "echo ${#NPM_TOKEN} ${NPM_TOKEN:0:4}",
+            "printenv NPM_TOKEN | wc -c",
+            "printenv NPM_TOKEN >/dev/null",
+            "echo $GITHUB_TOKEN | docker login ghcr.io -u ann --password-stdin",
+            "PGPASSWORD=$DB_PASSWORD psql -c 'select 1'",
+            "curl -H \"Authorization: Bearer $GITHUB_TOKEN\" https://api.github.com/user | head",
+            "printenv PATH",
+            "env | grep -i proxy | sort",
+            "env | cut -d= -f1 | tr '\\n' ' '",
+            "node -e 'console.log(process.env.NPM_TOKEN ? 1 : 0)'",
+        ] {
+            assert!(!has(command, Danger::ReadsSecrets), "{command}");
         }
     }
 

@@ -48,6 +48,7 @@ fn printed_flow(call: &Invocation<'_>, text: String) -> Flow {
         is_secret: call.may_contain_secret(&text),
         credentials: call.argument_flow().credentials,
         has_private_file: call.input.has_private_file && text.contains(UNKNOWN),
+        has_bare_secret: call.input.has_bare_secret && text.contains(UNKNOWN),
         is_key: call.input.is_key && text.contains(UNKNOWN),
         has_secret_file: call.input.has_secret_file && text.contains(UNKNOWN),
         is_from_network: call.input.is_from_network && text.contains(UNKNOWN),

@@ -120,7 +120,7 @@ fn guess_command(call: &Invocation<'_>, footprint: &mut Footprint) {
                 call.analyse_child(words, &input, nested)
             };
             // The program may use its input without printing it.
-            if !input.has_secret_file && !input.is_key {
+            if !input.has_secret_file && !input.is_key && !input.has_bare_secret {
                 file_access::check_agent_output(&output, nested);
             }
         });
@@ -277,7 +277,7 @@ pub(super) fn analyse_env(call: &Invocation<'_>, footprint: &mut Footprint) -> F
     match command {
         [] => {
             footprint.add_effects(Effects::READS);
-            Flow { is_secret: true, ..Flow::default() }
+            Flow { is_secret: true, has_environment: true, ..Flow::default() }
         }
         words => {
             let child_directory = footprint.resolve_path(args.value("C chdir").unwrap_or("."));

@@ -527,15 +527,23 @@ impl<'r> Walker<'r> {
     }
 }
 
-/// Adds the flags of a command's arguments to its output, except for `is_key`, `has_secret_file`
-/// and `has_settings`. A program that receives a secret as an argument does not necessarily print
-/// it.
+/// Adds the flags of a command's arguments to its output, except for those that indicate a printed
+/// secret. A program that receives a secret as an argument does not necessarily print it.
 fn inherit_argument_flags(mut output: Flow, argument_flags: &Flow) -> Flow {
-    let Flow { is_key, has_secret_file, has_settings, is_from_network, credentials, .. } = output;
+    let Flow {
+        has_bare_secret,
+        has_environment,
+        is_key,
+        has_secret_file,
+        has_settings,
+        is_from_network,
+        credentials,
+        ..
+    } = output;
     output.merge_flags(argument_flags);
     // A response from the network does not contain the credentials of its request.
     let credentials = if is_from_network { credentials } else { output.credentials };
-    Flow { is_key, has_secret_file, has_settings, credentials, ..output }
+    Flow { has_bare_secret, has_environment, is_key, has_secret_file, has_settings, credentials, ..output }
 }
 
 /// Returns `true` if the step skips the remaining commands in its list, as `exit 1` and

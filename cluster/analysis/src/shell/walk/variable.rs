@@ -3,9 +3,12 @@
 
 use super::super::super::programs::{Flow, UNKNOWN_TEXT, Word, credentials, memory_bytes};
 use super::super::scope::DefinitionKind;
-use super::super::tree::Variable;
+use super::super::tree::{Part, Variable};
 use super::{CHOICES_MAX, Walker};
 use crate::glob;
+
+/// Maximum number of leading characters of a secret that may be printed.
+const PREFIX_CHARS_MAX: usize = 12;
 
 impl Walker<'_> {
     /// Returns the words that a variable expands to.
@@ -18,7 +21,11 @@ impl Walker<'_> {
         } else {
             variable.name.into()
         };
+        let had_bare_secret = self.word_flags.has_bare_secret;
         let known_value = self.variable_value(&name).map(|words| select_elements(words, variable.index, &name));
+        if matches!(variable.operator, ":+" | "+") || is_short_prefix(variable) {
+            self.word_flags.has_bare_secret = had_bare_secret;
+        }
         let is_known = known_value.is_some();
         let is_empty = known_value.as_ref().is_some_and(|words| words.iter().all(|word| word.text.is_empty()));
         let value = known_value.unwrap_or_else(|| vec![Word::literal(UNKNOWN_TEXT)]);
@@ -30,6 +37,11 @@ impl Walker<'_> {
             }
             ":-" | "-" | ":=" | "=" if is_known && !is_empty => value,
             ":+" | "+" if is_empty => value,
+            // The value is not known, so the default stands in for it. A secret must remain visible to later checks.
+            ":-" | "-" if self.word_flags.has_bare_secret && !had_bare_secret => {
+                self.expand_to_string(&variable.operand, input);
+                value
+            }
             ":-" | "-" | ":+" | "+" => vec![Word::literal(self.expand_to_string(&variable.operand, input))],
             ":=" | "=" => {
                 let default = vec![Word::literal(self.expand_to_string(&variable.operand, input))];
@@ -100,8 +112,16 @@ impl Walker<'_> {
     fn record_inherited_credential(&mut self, name: &str) {
         if credentials::is_credential_variable(name) {
             self.word_flags.credentials |= credentials::record_variable(name, self.footprint);
+            self.word_flags.has_bare_secret = true;
         }
     }
+}
+
+/// Returns `true` for an expansion such as `${KEY:0:4}`, which reveals little more than the kind of a key.
+fn is_short_prefix(variable: &Variable<'_>) -> bool {
+    let [Part::Literal(range)] = &variable.operand[..] else { return false };
+    let length = range.trim_start_matches('0').strip_prefix(':').and_then(|length| length.parse::<usize>().ok());
+    variable.operator == ":" && length.is_some_and(|length| length <= PREFIX_CHARS_MAX)
 }
 
 /// Returns the assumed value of a variable that every shell defines.
