@@ -226,12 +226,9 @@ fn first_verb(call: &Invocation<'_>) -> Verb {
 fn is_destructive_without_verb(call: &Invocation<'_>) -> bool {
     match call.name {
         "terraform" | "tofu" | "terragrunt" => {
-            let is_approved = call.has_argument("-auto-approve --auto-approve -destroy");
-            let replaces =
-                call.has_argument("force-unlock taint") || call.has_argument("state") && call.has_argument("push");
-            call.has_argument("apply") && is_approved || replaces
+            call.has_argument("force-unlock taint") || call.has_argument("state") && call.has_argument("push")
         }
-        "pulumi" => call.has_argument("up") && call.has_argument("--yes -y") || call.has_argument("down"),
+        "pulumi" => call.has_argument("down"),
         "rclone" => call.has_argument("sync"),
         // With `--force`, Helm replaces resources that it cannot update in place.
         "helm" => call.has_argument("upgrade") && call.has_argument("--force"),
