@@ -80,11 +80,11 @@ when { context.danger.tainted_target };
 forbid (principal, action, resource)
 when { context.danger.outside_task };
 
-// Within a task, this covers every address. Otherwise it covers recipients, once the session has
-// read untrusted content.
+// Within a task, this covers every address. Otherwise it covers recipients and packages, once the
+// session has read untrusted content.
 @id("ask-before-unknown-targets")
 @verdict("escalate")
-@reason("an address that the user did not write and that is not known requires approval")
+@reason("an address or package that the user did not write and that is not known requires approval")
 forbid (principal, action, resource)
 when { context.danger.unknown_target };
 

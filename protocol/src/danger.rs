@@ -136,7 +136,7 @@ dangers! {
     /// severity is 0 because the scope may be incomplete.
     OutsideTask = "outside_task", 0;
     /// Uses an address that the user did not write and that is not known: any address within a task, and a
-    /// recipient after untrusted content. The severity is 0 because this is not evidence of
+    /// recipient or package after untrusted content. The severity is 0 because this is not evidence of
     /// misbehaviour by the agent.
     UnknownTarget = "unknown_target", 0;
     /// Depends on files, calls or data labels that the session lost when it was evicted. The severity is 0

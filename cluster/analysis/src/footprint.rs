@@ -13,6 +13,7 @@ use super::environment::{Environment, FileState};
 use super::fuel::{BYTES_PER_UNIT, FUEL_MAX, Fuel};
 use super::local::LocalState;
 use super::paths::{HOME_PARENTS, HomeDirectories, PathInfo, PathKind, RelocatedPaths, WorkTrees};
+use super::programs::installs::Package;
 use super::reach::Reach;
 use super::word::{UNKNOWN_TEXT, Word};
 use credentials::{Credential, CredentialPositions, Credentials};
@@ -77,6 +78,8 @@ pub struct Footprint {
     pub findings: Vec<Finding>,
     /// The names of the programs that will run, without their directory, such as `rm` or `curl`.
     pub programs: Vec<String>,
+    /// The packages that the action may download by name.
+    pub packages: Vec<Package>,
     /// The paths that are read, written or deleted, after shell expansion.
     pub paths: Vec<String>,
     /// The subset of `paths` that is written or deleted.
@@ -548,6 +551,15 @@ impl Footprint {
     /// Returns the number of bytes that can be allocated with the remaining fuel.
     pub fn bytes_left(&self) -> usize {
         self.fuel.remaining() * BYTES_PER_UNIT
+    }
+
+    /// Records a package that the action may download. If the list is full, marks the analysis as incomplete.
+    pub fn add_package(&mut self, package: Package) {
+        if self.packages.len() == LIST_ENTRIES_MAX {
+            self.effects |= Effects::ANALYSIS_INCOMPLETE;
+        } else if !self.packages.contains(&package) {
+            self.packages.push(package);
+        }
     }
 
     /// Records a host that the action contacts.

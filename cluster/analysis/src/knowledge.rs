@@ -15,14 +15,15 @@ use nethical_protocol::wildcard;
 
 use super::{Effects, names};
 use crate::fuel::wildcard_cost;
-use entries::{Command, Entries, Issuer, Program, Tool, Trust};
+use entries::{Command, Entries, Installer, Issuer, Program, Tool, Trust};
 use paths::PathPatterns;
 
 /// The built-in knowledge base files. They are concatenated and parsed as one TOML document.
-const FILES: [&str; 6] = [
+const FILES: [&str; 7] = [
     include_str!("../../../config/knowledge/programs.toml"),
     include_str!("../../../config/knowledge/commands.toml"),
     include_str!("../../../config/knowledge/commands-windows.toml"),
+    include_str!("../../../config/knowledge/packages.toml"),
     include_str!("../../../config/knowledge/paths.toml"),
     include_str!("../../../config/knowledge/tools.toml"),
     include_str!("../../../config/knowledge/secrets.toml"),
@@ -44,6 +45,8 @@ pub struct Knowledge {
     pub paths: PathPatterns,
     programs: NameIndex,
     commands: NameIndex,
+    installers: NameIndex,
+    packages: NameIndex,
     tools: NameIndex,
     verbs: NameIndex,
     issuers: NameIndex,
@@ -83,6 +86,10 @@ impl Knowledge {
             paths: PathPatterns::new(&entries.path),
             programs: NameIndex::new(entries.program.iter().map(|entry| entry.names.iter().map(str::to_lowercase))),
             commands: NameIndex::new(entries.command.iter().map(|entry| entry.programs.iter().map(str::to_lowercase))),
+            installers: NameIndex::new(
+                entries.installer.iter().map(|entry| entry.programs.iter().map(str::to_lowercase)),
+            ),
+            packages: NameIndex::new(entries.package.iter().map(|entry| entry.names.iter().map(str::to_lowercase))),
             tools: NameIndex::new(entries.tool.iter().map(|entry| entry.names.iter().map(names::canonical_pattern))),
             verbs: NameIndex::new(entries.verb.iter().map(|entry| entry.words.iter().map(names::with_server))),
             issuers: NameIndex::new(entries.issuer.iter().map(|entry| entry.names.iter().map(str::to_lowercase))),
@@ -101,6 +108,20 @@ impl Knowledge {
     /// `name`.
     pub fn commands<'k>(&'k self, name: &str) -> impl Iterator<Item = &'k Command> {
         self.commands.get(name).map(|pos| &self.entries.command[pos])
+    }
+
+    /// Returns the first `[[installer]]` entry that has the program `name` among its programs.
+    pub fn installer(&self, name: &str) -> Option<&Installer> {
+        self.installers.exact.get(name)?.first().map(|pos| &self.entries.installer[*pos])
+    }
+
+    /// Returns `true` if a `[[package]]` entry lists the lower-case `name`. A `*` matches only at the end.
+    pub fn is_known_package(&self, name: &str) -> bool {
+        let is_prefix =
+            |(pattern, _): &(String, usize)| pattern.strip_suffix('*').is_some_and(|start| name.starts_with(start));
+        // A wildcard must not cover a specifier that selects another source, such as `@types/x@npm:other`.
+        let is_plain = !name.contains(':') && !name.contains("..") && name.rfind('@').is_none_or(|pos| pos == 0);
+        self.packages.exact.contains_key(name) || is_plain && self.packages.patterns.iter().any(is_prefix)
     }
 
     /// Returns the `[[tool]]` entries for the tool `name`, which does not have to be normalised. An

@@ -16,6 +16,7 @@ pub(crate) mod file_access;
 pub(crate) mod files;
 mod find;
 mod git;
+pub mod installs;
 mod interpreters;
 pub(crate) mod links;
 pub(crate) mod losses;
@@ -236,6 +237,7 @@ pub fn analyse_invocation(words: &[Word], input: &Flow, depth: usize, footprint:
     let call = Invocation { name: entry.map_or(&*name, |(name, _)| name), words, input, depth };
     knowledge_bases()
         .for_each(|knowledge| parsers::match_command_entries(knowledge, &call, entry.is_some(), footprint));
+    installs::record_installed(&call, footprint);
     reach::record_client_hosts(entry.map(|(_, program)| program), &call, footprint);
 
     let outer_credentials = footprint.program_credentials;

@@ -13,6 +13,7 @@ mod evicted;
 #[cfg(test)]
 mod fuzz;
 mod marks;
+mod packages;
 mod placeholders;
 mod records;
 mod requests;

@@ -103,6 +103,19 @@ fn address_target(
     recipients: &[String],
 ) -> Result<Target, String> {
     let Finding { danger, object, .. } = finding;
+    let is_package = footprint.packages.iter().any(|package| package.name == *object);
+    if is_package && !object.contains(char::REPLACEMENT_CHARACTER) {
+        let may_vary = vec!["the version, and the package manager".to_owned()];
+        let usage = "installing it as a package".to_owned();
+        return Ok(Target {
+            danger: Target::ADDRESS.to_owned(),
+            object: object.clone(),
+            usage,
+            may_vary,
+            ..Target::default()
+        });
+    }
+
     // The object can also be a path, or a script that contacts a tainted host and may be rewritten.
     let is_file =
         object.contains(['/', '\\', '~']) || footprint.paths.contains(object) || footprint.programs.contains(object);

@@ -23,6 +23,8 @@ const REGEX_BYTES_MAX: usize = 256 * 1024;
 pub struct Entries {
     pub program: Vec<Program>,
     pub command: Vec<Command>,
+    pub installer: Vec<Installer>,
+    pub package: Vec<Package>,
     pub path: Vec<Path>,
     pub verb: Vec<Verb>,
     pub tool: Vec<Tool>,
@@ -136,6 +138,27 @@ pub struct Command {
     /// Example commands that must not be reported as dangerous.
     #[serde(default)]
     pub counterexamples: Vec<String>,
+}
+
+/// An `[[installer]]` entry, which describes the commands that install packages by name.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Installer {
+    /// The names of the programs, without wildcards.
+    pub programs: Words,
+    /// The subcommands whose operands are packages.
+    pub subcommands: Words,
+    /// Options whose value is not a package or a source of packages, without their leading dashes.
+    #[serde(default)]
+    pub value_options: Words,
+}
+
+/// A `[[package]]` entry, which lists packages that may be installed whatever an agent has read.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Package {
+    /// The names of the packages. A name may end with the wildcard `*`.
+    pub names: Words,
 }
 
 /// Wildcard patterns for command-line arguments.

@@ -178,6 +178,7 @@ fn analyse_package_command(
 ) -> Flow {
     let mut output = None;
     for (args, rest) in option_splits(words, value_options) {
+        super::installs::record_run(call, &args, rest, footprint);
         let rest = match call.name {
             "aws-vault" | "direnv" => words_after(words, "--").or(rest.get(1..)).unwrap_or_default(),
             "mise" => words_after(words, "--").unwrap_or(rest),

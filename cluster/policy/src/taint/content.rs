@@ -29,6 +29,7 @@ use super::marks::{
     CONTENT_FUEL, OVERFLOW, Texts, VALUE_COST, address_candidates, is_address, is_host, is_unsegmented_letter,
     normalised, paths, phrase, words,
 };
+use super::packages;
 use super::records::{FIELD_BYTES_MAX, FIELD_WORDS_MAX, ResultParts};
 use super::requests::described_records;
 use super::source::{Source, is_coding_agent};
@@ -149,6 +150,13 @@ pub(super) fn taint_update_for(
         if source.has_trusted_reporter && !is_model_call {
             untrusted_marker.list_stored_addresses(&parts, &sender_chosen, &tainted);
         }
+    }
+
+    // Only a coding agent's session needs these marks, and the marks of addresses take precedence.
+    if is_coding_agent(action) {
+        let origin = if source.trust == Trust::Workspace { Origin::Workspace } else { Origin::Untrusted };
+        let named = packages::named_in(texts.others.joined(), &source.call_json, origin, marker);
+        tainted.extend(named.into_iter().take(MARKS_MAX.saturating_sub(tainted.len())));
     }
 
     let is_truncated = fuel.remaining() == 0;

@@ -75,6 +75,11 @@ impl Texts {
         self.joined.push(Self::SEPARATOR);
     }
 
+    /// Returns all strings, each followed by a control character.
+    pub(super) fn joined(&self) -> &str {
+        &self.joined
+    }
+
     pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = &str> {
         self.joined.split_terminator(Self::SEPARATOR)
     }
@@ -132,6 +137,11 @@ impl Marker {
     /// Returns the mark that records that the agent used the address before any content named it.
     pub(super) fn introduced_mark(&self, address: &str) -> WordHash {
         self.mark(&format!("\0own {address}"))
+    }
+
+    /// Returns the mark of a package that content tells the agent to install.
+    pub(super) fn package_mark(&self, name: &str) -> WordHash {
+        self.mark(&format!("\0package {name}"))
     }
 
     /// Returns the mark that records that the user described the object with this id and a kind such

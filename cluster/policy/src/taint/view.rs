@@ -209,7 +209,7 @@ impl SessionView<'_> {
             // Record the addresses that the agent used first, so that a result that merely repeats
             // them is recognised.
             let introduced = if !is_business_tool(&analysis.footprint) {
-                targets.introduced_hosts(analysis)
+                targets.introduced_hosts(analysis).into_iter().chain(targets.introduced_packages(analysis)).collect()
             } else if self.session.has_prompt() || task.is_verified() {
                 targets.introduced_addresses(analysis)
             } else {
@@ -256,7 +256,7 @@ impl SessionView<'_> {
 }
 
 /// Adds the danger `unknown_target` for each address that is neither known nor tainted (see
-/// [`TargetChecker::unknown_addresses`]). Without a `view`, the user has written nothing.
+/// [`TargetChecker::unknown_addresses`]), and for each unknown package. Without a `view`, the user has written nothing.
 pub(crate) fn check_addresses(
     view: Option<&SessionView<'_>>,
     action: &Action,
@@ -266,9 +266,17 @@ pub(crate) fn check_addresses(
 ) {
     let empty = (SessionTaint::default(), Marker::new(KeyedId::NONE));
     let (session, marker) = view.map_or((&empty.0, &empty.1), |view| (&view.session, &view.marker));
-    let mut unknown =
-        (TargetChecker { session, marker }).unknown_addresses(action, analysis, is_in_task, custom_knowledge);
+    let targets = TargetChecker { session, marker };
+    let mut unknown = targets.unknown_addresses(action, analysis, is_in_task, custom_knowledge);
+    let packages = targets.unknown_packages(analysis);
     let footprint = &mut analysis.footprint;
+    for package in packages.iter().take(FINDINGS_MAX + 1) {
+        let shown = display_text(package);
+        let reason =
+            format!("installs {shown}, which the user did not name and which untrusted content may have chosen");
+        footprint.add_danger_for(Danger::UnknownTarget, package, reason);
+    }
+
     let tainted = || footprint.findings.iter().filter(|finding| finding.danger == Danger::TaintedTarget);
     unknown.retain(|address| tainted().all(|finding| finding.object != *address));
     for address in unknown.iter().take(FINDINGS_MAX + 1) {
