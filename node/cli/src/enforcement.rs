@@ -15,6 +15,21 @@ pub fn home_directories() -> Vec<String> {
     std::iter::once(home).chain(real).collect()
 }
 
+/// Tells the user how to approve the call that `summary` describes, for an agent that cannot wait for an approval.
+/// `is_grantable` is `true` if the approval can be remembered.
+pub fn approval_instructions(summary: &str, command: &str, is_grantable: bool) -> String {
+    let always_hint = if is_grantable { " Add --always to allow it in future too." } else { "" };
+    format!(
+        "Nethical needs approval for \"{summary}\". Run `{command}` in a separate terminal, and then tell the agent to \
+         retry.{always_hint}"
+    )
+}
+
+/// Appends [`approval_instructions`] to the denial that the model reads.
+pub fn with_instructions(denial: &str, instructions: &str) -> String {
+    format!("{denial} You cannot approve it yourself. Tell the user: {instructions}")
+}
+
 /// Returns `true` if `token` has the form of an API key or a JWT. Any other text may be the admin
 /// token, which an agent must not have.
 fn is_key_or_jwt(token: &str) -> bool {

@@ -28,6 +28,7 @@ mod authorizer;
 mod caller;
 mod continuation;
 mod exchange;
+mod files;
 mod http;
 mod listing;
 mod message;

@@ -31,6 +31,7 @@ use nethical_protocol::request::TENANT_DEFAULT;
 use super::GuardArgs;
 use super::caller::CallerReader;
 use super::continuation::PausedCalls;
+use super::files::LocalFiles;
 use super::pins::{ToolPins, digest};
 use super::schemas::SchemaCollector;
 use super::task::{TaskScope, action_name};
@@ -39,7 +40,7 @@ use crate::connect::http::AdminClient;
 use crate::connect::layout::config_directory;
 use crate::connect::local;
 use crate::connect::sender::{Decider, StartingClient};
-use crate::enforcement::{home_directories, is_key_or_jwt};
+use crate::enforcement::{approval_instructions, home_directories, is_key_or_jwt, with_instructions};
 use crate::output::{Exit, exit_error};
 
 /// Maximum number of tools on one page of a tool list.
@@ -105,6 +106,8 @@ pub struct Authorizer {
     pub task: Option<TaskScope>,
     /// The paths of the user's home directory, which are reported with each client request.
     pub home_directories: Vec<String>,
+    /// The state of the server's files, if the guard has started the server on this machine.
+    pub local_files: Option<LocalFiles>,
     /// The reason why each withheld tool was removed from the latest tool list, keyed by tool name.
     withheld: Mutex<BTreeMap<String, String>>,
 }
@@ -146,7 +149,14 @@ impl Authorizer {
             None => Arc::new(client),
         };
         let task = args.task_tools.as_deref().map(|list| TaskScope::parse(list, &args.server_name())).transpose()?;
-        Ok(Self { nodes, task, home_directories: home_directories(), ..Self::with_decider(cluster, args, pins) })
+        let local_files = args.upstream.is_none().then(LocalFiles::new);
+        Ok(Self {
+            nodes,
+            task,
+            home_directories: home_directories(),
+            local_files,
+            ..Self::with_decider(cluster, args, pins)
+        })
     }
 
     /// Creates an authorizer that sends its requests to `cluster`. It cannot make dry runs, and has no
@@ -181,6 +191,7 @@ impl Authorizer {
             paused_calls: PausedCalls::default(),
             task: None,
             home_directories: Vec::new(),
+            local_files: None,
             withheld,
         }
     }
@@ -244,8 +255,24 @@ impl Authorizer {
 
     /// Requests a decision for an action. Returns the ruling and an explanation for the model.
     pub async fn decide(&self, action: Action) -> (Ruling, String) {
+        let name = action.name.clone();
         let answers = self.cluster.decide(vec![action]).await;
-        answers.first().map_or_else(no_response_ruling, |answer| ruling_for(answer, &self.capabilities))
+        let Some(answer) = answers.first() else { return no_response_ruling() };
+        let (ruling, explanation) = ruling_for(answer, &self.capabilities);
+
+        // The user of a local server is usually also its approver.
+        let with_wait = Capabilities { wait: true, ..self.capabilities.clone() };
+        if self.local_files.is_some()
+            && let Some(node) = self.nodes.first()
+            && let (Ruling::Wait(approval), _) = ruling_for(answer, &with_wait)
+        {
+            let is_system = local::laptop_at(&node.origin()).is_some_and(|(layout, _)| layout.is_system);
+            let sudo = if is_system { "sudo " } else { "" };
+            let command = format!("{sudo}nethical approval approve {} --endpoint {}", approval.id, node.origin());
+            let instructions = approval_instructions(&name, &command, approval.is_grantable);
+            return (ruling, with_instructions(&explanation, &instructions));
+        }
+        (ruling, explanation)
     }
 
     /// Checks whether the server may send the client a request with this method. The error is the

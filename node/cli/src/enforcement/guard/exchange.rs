@@ -143,6 +143,9 @@ impl Exchange {
         message: &Message<'_>,
     ) -> Result<AuthorizedRequest, String> {
         let mut action = self.action_for(method, message)?;
+        if let Some(local_files) = &self.authorizer.local_files {
+            local_files.add_facts(&mut action).await;
+        }
         let mut params = message.params().to_owned();
         let mut resumed = None;
         if let Some(continuation) = Continuation::parse(method, message.params()).map_err(parse_denial)? {
@@ -318,6 +321,10 @@ impl Exchange {
     async fn check_response(&self, line: &str, id: &str, field: &str, outcome: &str) -> String {
         let InFlightRequest { method, action, call, .. } = self.take_request(id);
         let action = self.assign_caller(action);
+        if let Some(local_files) = &self.authorizer.local_files {
+            let is_tool_error = || serde_json::from_str::<Value>(outcome).is_ok_and(|result| result["isError"] == true);
+            local_files.record_result(&action, || field == "error" || is_tool_error()).await;
+        }
         let inspected = if field == "error" {
             self.authorizer.inspect_output(&self.assign_caller(source_of(&action, true)), outcome).await
         } else {

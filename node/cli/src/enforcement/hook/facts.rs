@@ -59,11 +59,17 @@ const WAITING_TOOLS: [&str; 4] = ["Agent", "AskUserQuestion", "ExitPlanMode", "T
 /// Sets the fields `workspace`, `home_directories`, `sandboxed` and `local_facts` of an event, or removes
 /// them if they do not apply. Also updates the state of the event's session in `directory`.
 pub async fn add_local_facts(coding_agent: CodingAgent, event: &mut Event, directory: Option<&Path>) {
+    let needs_sandbox_check = sandbox::set_sandboxed_field(coding_agent, event);
+    add_file_facts(event, directory, needs_sandbox_check).await;
+}
+
+/// The part of [`add_local_facts`] that does not depend on the coding agent. `needs_sandbox_check` is the result
+/// of [`sandbox::set_sandboxed_field`].
+pub async fn add_file_facts(event: &mut Event, directory: Option<&Path>, needs_sandbox_check: bool) {
     event.set("workspace", std::env::var("CLAUDE_PROJECT_DIR").ok().filter(|workspace| !workspace.is_empty()));
     event.set(HOME_DIRECTORIES_FIELD, Some(home_directories()));
     // Only the hook may provide this field, so remove any value that the event came with.
     event.set(LOCAL_FACTS, None::<LocalFacts>);
-    let needs_sandbox_check = sandbox::set_sandboxed_field(coding_agent, event);
 
     let workspace = workspace_of(&directory_action(event));
     let store = SessionStore::for_event(event, directory);

@@ -2,6 +2,7 @@
 //! user how to approve a tool call.
 
 use nethical_analysis::summary::{RecordedAnalysis, summarize};
+use nethical_cli::enforcement::{approval_instructions, with_instructions};
 use nethical_client::ruling::{fulfils, ruling_for};
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::{ItemAnswer, Reason};
@@ -34,12 +35,8 @@ pub(super) fn add_approval_instructions(
     };
 
     let summary = summarize(&DETECTORS, &action(), RecordedAnalysis::default()).text;
-    let always_hint = if approval.is_grantable { " Add --always to allow it in future too." } else { "" };
     let command = format!("{} {}{}", params.approve_command(), approval.id, params.endpoint_flag());
-    let instructions = format!(
-        "Nethical needs approval for \"{summary}\". Run `{command}` in a separate terminal, and then tell the agent to \
-         retry.{always_hint}"
-    );
-    enforced.text = format!("{} You cannot approve it yourself. Tell the user: {instructions}", enforced.text);
+    let instructions = approval_instructions(&summary, &command, approval.is_grantable);
+    enforced.text = with_instructions(&enforced.text, &instructions);
     Some(instructions)
 }
