@@ -11,7 +11,8 @@
 //! - An approval overrides only the escalation by policy. If another check denies the action, the
 //!   approval remains unused.
 //! - A caller may state which approval it has waited for. If that approval has ended, the action is
-//!   blocked, so that the caller gets a final answer instead of another request.
+//!   blocked, so that the caller gets a final answer instead of another request. This also holds if
+//!   the policy no longer escalates the action.
 //! - A denial counts as one violation, however often the agent retries the action. It does
 //!   not count if only business rules escalated the action.
 //!
@@ -38,6 +39,9 @@ use crate::subject::SubjectId;
 pub(super) enum Review {
     /// Policy did not escalate the action, or the tenant is in observe mode and opens no approvals.
     NotNeeded,
+    /// Policy no longer escalates the call that waited for the open approval with this key. Running the call
+    /// closes the approval.
+    Obsolete(ApprovalKey),
     /// A new approval is needed, which will expire at this log time.
     Open(u64),
     /// The requester, agent or tenant has reached its maximum number of approvals.
@@ -60,7 +64,7 @@ impl Review {
     /// Returns the resulting verdict and the reason to report for it.
     pub(super) fn verdict(self, decide: &DecideV1) -> (Verdict, Option<ReasonV1>) {
         match self {
-            Self::NotNeeded => (decide.evaluation.verdict.0, None),
+            Self::NotNeeded | Self::Obsolete(_) => (decide.evaluation.verdict.0, None),
             Self::Open(until_ns) => (Verdict::Escalate, Some(ReasonV1::ApprovalOpened(until_ns))),
             Self::Full => (Verdict::Block, Some(ReasonV1::ApprovalsFull)),
             Self::Approved(key) => (decide.review.approved_verdict.0, Some(ReasonV1::Approved(key.leaf_index))),
@@ -78,7 +82,9 @@ impl Review {
         match self {
             Self::Open(_) | Self::Pending(_) => verdict == Verdict::Escalate,
             Self::Approved(_) | Self::ApprovedTargets => verdict.is_allowed(),
-            Self::NotNeeded | Self::Full | Self::Denied(_) | Self::Expired(_) | Self::Ended(_) => true,
+            Self::NotNeeded | Self::Obsolete(_) | Self::Full | Self::Denied(_) | Self::Expired(_) | Self::Ended(_) => {
+                true
+            }
         }
     }
 }
@@ -97,8 +103,10 @@ impl Ledger {
     /// Checks whether an escalated action has a valid approval or needs a new one. Does not modify
     /// the ledger.
     pub(super) fn review(&self, decide: &DecideV1, now_ns: u64) -> Review {
-        if decide.evaluation.verdict.0 != Verdict::Escalate {
-            return Review::NotNeeded;
+        match (decide.evaluation.verdict.0, decide.review.expected) {
+            (Verdict::Escalate, _) => {}
+            (Verdict::Allow | Verdict::Restrict, Some(expected)) => return self.review_resumed(decide, expected),
+            _ => return Review::NotNeeded,
         }
         let existing = self.find_approval(decide, now_ns);
         if let Some(expected) = decide.review.expected
@@ -110,6 +118,22 @@ impl Ledger {
             Some(existing) => existing,
             None if decide.is_observed => Review::NotNeeded,
             None => self.review_new_request(decide, now_ns),
+        }
+    }
+
+    /// Checks a call that has waited for the approval `expected`, and that the policy now allows, for example
+    /// because a fact has changed. An answer still applies, and the call may run only once.
+    fn review_resumed(&self, decide: &DecideV1, expected: u64) -> Review {
+        if let Some(final_answer) = self.final_answer(decide, expected, None) {
+            return final_answer;
+        }
+        let key = ApprovalKey { slot: decide.actor.slot, leaf_index: expected };
+        match self.approvals.get(&key) {
+            Some(approval) if (approval.session, approval.tool) != (decide.session, decide.tool) => Review::NotNeeded,
+            Some(approval) if approval.state == ApprovalState::Pending && approval.corrected_in.is_some() => {
+                Review::Pending(key)
+            }
+            _ => Review::Obsolete(key),
         }
     }
 
@@ -202,6 +226,9 @@ impl Ledger {
     pub(super) fn apply_review(&mut self, decide: &DecideV1, review: Review, verdict: Verdict) {
         match review {
             Review::Open(until_ns) if verdict == Verdict::Escalate => self.open_approval(decide, until_ns),
+            Review::Obsolete(key) if verdict.is_allowed() => {
+                self.end_as_side_effect(key, ApprovalChangeV1::Close { even_if_approved: true });
+            }
             Review::Approved(key) if verdict.is_allowed() => {
                 sometimes!(true, "an approval was used");
                 if let Some(mut approval) = self.approval(&key)

@@ -428,3 +428,32 @@ fn cancelled_requests_count_towards_the_hourly_limit() {
     }
     assert_eq!(ask(&mut bench, 3_600).1, Verdict::Block);
 }
+
+#[test]
+fn a_resumed_call_keeps_its_answer_although_the_policy_no_longer_escalates_it() {
+    use Change::{Approve, Cancel, Deny, Withdraw};
+
+    // The second verdict is that of a duplicate resume.
+    for (changes, expected) in [
+        (&[][..], [Verdict::Allow, Verdict::Block]),
+        (&[Approve], [Verdict::Allow, Verdict::Block]),
+        (&[Approve, Withdraw], [Verdict::Escalate, Verdict::Escalate]),
+        (&[Deny], [Verdict::Block, Verdict::Block]),
+        (&[Cancel], [Verdict::Block, Verdict::Block]),
+    ] {
+        let mut bench = Bench::ready();
+        let mut approvals = Vec::new();
+        let step = Step::Submit { agent: 0, action: 0, ttl_s: 600, is_blocked: false, expects: false };
+        submit(&mut bench, &mut approvals, step);
+        for change in changes {
+            request(&mut bench, &mut approvals[0], 0, *change);
+        }
+
+        let verdicts = [(); 2].map(|()| {
+            let mut resumed = bench.decision(AGENTS[0]);
+            resumed.review.expected = Some(approvals[0].leaf_index);
+            bench.decide(resumed).verdict
+        });
+        assert_eq!(verdicts, expected, "{changes:?}");
+    }
+}
