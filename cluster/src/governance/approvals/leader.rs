@@ -115,7 +115,13 @@ impl ResolveApprovalRequestV1 {
             RequestedChangeV1::Answer(answer, membership) => (*answer, membership),
         };
         let required = attributes.map_or(&[][..], |attributes| &attributes.approvers);
-        let eligible_for = eligibility::eligible_for(required, membership, escalated)?;
+        let mut membership = membership.clone();
+        // Denying is safe with a new key too, such as the one that replaces a stolen key. Withdrawing is
+        // not, because it could remove a denial.
+        if matches!(answer, AnswerV1::Deny) {
+            membership.created_rev.0 = membership.created_rev.0.min(escalated.control_rev);
+        }
+        let eligible_for = eligibility::eligible_for(required, &membership, escalated)?;
         let person = tenant.requester_id(&self.name);
         let name = tenant.keys.keyed_id("approver", &self.name);
         let approver = ApproverV1 { person, name, author: membership.author };
