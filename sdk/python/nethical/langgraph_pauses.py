@@ -10,6 +10,9 @@ from .langgraph_runs import step_of
 
 #: The channels to which a task writes without finishing.
 _CONTROL_CHANNELS = ("__interrupt__", "__resume__", "__error__", "__error_source_node__")
+#: The resume values, and the types of decisions, with which the application lets a paused call continue.
+_CONTINUING_VALUES = (True, "accept", "approve", "approved", "continue", "resume", "yes")
+_NOT_CONTINUED = 'a paused call cannot be edited, and continues only with no resume value, True or {"type": "approve"}'
 
 
 @dataclass(frozen=True)
@@ -61,8 +64,16 @@ def consume_resume_value(config: Mapping[str, Any]) -> None:
 
 
 def _rejection(value: Any) -> Mapping[str, Any] | None:
-    """Find a rejection in either form that LangChain's `HumanInTheLoopMiddleware` accepts."""
-    decisions = value.get("decisions", [value]) if isinstance(value, Mapping) else None
-    if not isinstance(decisions, (list, tuple)):
-        return None
-    return next((one for one in decisions if isinstance(one, Mapping) and one.get("type") == "reject"), None)
+    """Return the decision that rejects a call, or `None` if the resume value is known to continue it.
+
+    Decisions have either form that LangChain's `HumanInTheLoopMiddleware` accepts. Any other value may be a refusal
+    or an edit, so the original call must not run.
+    """
+    decisions = value.get("decisions", [value]) if isinstance(value, Mapping) else [value]
+    for decision in decisions if isinstance(decisions, (list, tuple)) else [decisions]:
+        kind = decision.get("type") if isinstance(decision, Mapping) else decision
+        if kind == "reject":
+            return decision if isinstance(decision, Mapping) else {"type": kind}
+        if decision is not None and kind not in _CONTINUING_VALUES:
+            return {"message": _NOT_CONTINUED}
+    return None

@@ -182,6 +182,27 @@ def test_a_rejection_stands_if_cancelling_fails(node: ApprovalNode, chat: Conver
     assert chat.refunds == 0 and "failed to cancel approval 4.1.0" in caplog.text
 
 
+@pytest.mark.parametrize(
+    ("value", "refunds"),
+    [
+        (True, 1),
+        ({"type": "approve"}, 1),
+        (False, 0),
+        ("reject", 0),
+        ({"type": "deny"}, 0),
+        ({"decisions": [{"type": "edit"}]}, 0),
+    ],
+)
+def test_langgraph_continues_only_with_a_known_resume_value(node: ApprovalNode, value: Any, refunds: int) -> None:
+    chat = Conversation(node, "sub-agent")
+    middleware = [node.guard().langchain()]
+    graph = create_agent(Chat(calls=["refund"]), [chat.refund], middleware=middleware, checkpointer=InMemorySaver())
+    (pause,) = graph.invoke({"messages": ["hi"]}, THREAD)["__interrupt__"]
+    node.states[0] = "approved"
+    graph.invoke(Command(resume={pause.id: value}), THREAD)
+    assert (node.states, chat.refunds) == (["used" if refunds else "cancelled"], refunds)
+
+
 def test_langgraph_ignores_the_rejection_of_an_earlier_interrupt(node: ApprovalNode) -> None:
     chat, governed = Conversation(node, "sub-agent"), node.guard().langchain()
 

@@ -50,10 +50,25 @@ function resumeValue(runtime: unknown, interruptId: unknown): unknown {
   return byId ? member(byId, String(interruptId)) : member(configured(runtime, "__pregel_scratchpad"), "nullResume");
 }
 
-/** Finds a rejection in either form that LangChain's `humanInTheLoopMiddleware` accepts. */
+/** The resume values, and the types of decisions, with which the application lets a paused call continue. */
+const CONTINUING_VALUES: unknown[] = [true, "accept", "approve", "approved", "continue", "resume", "yes"];
+const NOT_CONTINUED =
+  'a paused call cannot be edited, and continues only with no resume value, true or {type: "approve"}';
+
+/**
+ * Returns the decision that rejects a call, or `undefined` if the resume value is known to continue it.
+ *
+ * Decisions have either form that LangChain's `humanInTheLoopMiddleware` accepts. Any other value may be a refusal or
+ * an edit, so the original call must not run.
+ */
 function rejectionIn(value: unknown): Json | undefined {
-  const decisions = [member(value, "decisions") ?? value].flat().filter(isObject);
-  return decisions.find(({ type }) => type === "reject");
+  for (const decision of [member(value, "decisions") ?? value].flat()) {
+    if (decision === undefined || decision === null) continue;
+    const kind = isObject(decision) ? decision.type : decision;
+    if (kind === "reject") return isObject(decision) ? decision : {};
+    if (!CONTINUING_VALUES.includes(kind)) return { message: NOT_CONTINUED };
+  }
+  return undefined;
 }
 
 export function configured(runtime: unknown, key: string): unknown {
