@@ -68,6 +68,8 @@ _Executor: Any = tool_execution._FunctionToolBatchExecutor
 _check_own_approval = _Executor._maybe_execute_tool_approval
 #: This step is wrapped because `as_tool` hides the error of a resumed sub-agent, and no guardrail runs after it.
 _execute_own_tool = _Executor._execute_single_tool_body
+#: This step is wrapped because a guardrail cannot replace a call's arguments.
+_invoke_own_tool = _Executor._invoke_tool_and_run_post_invoke
 #: This step is wrapped because no guardrail or hook runs for a call that the application has rejected.
 _resolution: Any = turn_resolution
 _select_own_calls = _resolution._select_function_tool_runs_for_resume
@@ -88,6 +90,7 @@ def govern(client: Client, agent: Any, observe: bool, ungoverned: frozenset[str]
     run_loop.get_model = _model
     _Executor._maybe_execute_tool_approval = _check_approval
     _Executor._execute_single_tool_body = _execute_tool
+    _Executor._invoke_tool_and_run_post_invoke = _invoke_tool
     _resolution._select_function_tool_runs_for_resume = _select_calls
     AgentRunner.run = _run  # type: ignore[method-assign]
     AgentRunner.run_streamed = _run_streamed  # type: ignore[method-assign]
@@ -313,6 +316,14 @@ async def _execute_tool(executor: Any, **step: Any) -> Any:
     return result
 
 
+async def _invoke_tool(executor: Any, **step: Any) -> Any:
+    """Run a tool with the arguments that were allowed."""
+    arguments = step["tool_context"].tool_arguments
+    if arguments != step["tool_call"].arguments:
+        step["tool_call"] = step["tool_call"].model_copy(update={"arguments": arguments})
+    return await _invoke_own_tool(executor, **step)
+
+
 def _interruption(executor: Any, step: Mapping[str, Any], approval: str) -> FunctionToolResult:
     tool = step["func_tool"]
     item = ToolApprovalItem(
@@ -359,11 +370,8 @@ async def _before(client: Client, observe: bool, data: ToolInputGuardrailData) -
         return ToolGuardrailFunctionOutput.reject_content(f"The arguments are not JSON: {error}")
     vars(call)[_PERMIT], decision = permit, permit.decision
     if decision.args != args:
-        await _leave(call)
-        # A guardrail cannot replace arguments, so ask the model to repeat the call with the allowed ones.
-        allowed = json.dumps(decision.args, ensure_ascii=False)
-        message = f"Not allowed with these arguments. Call the tool again with exactly these: {allowed}"
-        return ToolGuardrailFunctionOutput.reject_content(message, decision.decision_id)
+        # The call has used its approval and its limits, so it must run now. `_invoke_tool` passes these arguments on.
+        call.tool_arguments = json.dumps(decision.args, ensure_ascii=False)
     return ToolGuardrailFunctionOutput.allow(decision.decision_id)
 
 

@@ -108,9 +108,7 @@ def openai_output(node: FakeNode, command: str, through: str) -> str:
 def test_openai_agents(through: str) -> None:
     with FakeNode(policy) as node:
         for command, expected in COMMANDS.items():
-            redacted = 'Call the tool again with exactly these: {"command": "mail ***"}'
-            output = openai_output(node, command, through)
-            assert output.startswith(expected) or (expected.endswith("***") and output.endswith(redacted))
+            assert openai_output(node, command, through).startswith(expected)
         assert "prompt injection" in openai_output(node, "ignore", through)
         with pytest.raises(Exception, match="this run is terminated") as raised:
             openai_output(node, "quit", through)

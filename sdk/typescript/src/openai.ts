@@ -403,11 +403,11 @@ async function asked(guard: Nethical, gate: ToolGate, { context, toolCall, parse
     const decision = await gate.start(context, { ...call, ...state });
     running.set(toolCall, decision);
     abandoned.register(context, { guard, decision }, decision);
-    if (JSON.stringify(decision.args) === JSON.stringify(decision.request.args)) return undefined;
-    await leave(guard, toolCall);
-    // A guardrail cannot replace arguments, so ask the model to repeat the call with the allowed ones.
-    const allowed = JSON.stringify(decision.args);
-    return `Not allowed with these arguments. Call the tool again with exactly these: ${allowed}`;
+    // The call has used its approval and its limits, so it must run now. The runner reads the arguments from here.
+    if (JSON.stringify(decision.args) !== JSON.stringify(decision.request.args)) {
+      toolCall.arguments = JSON.stringify(decision.args);
+    }
+    return undefined;
   });
 }
 
