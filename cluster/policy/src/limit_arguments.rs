@@ -61,7 +61,7 @@ impl<'a> CallValues<'a> {
     ///
     /// # Errors
     /// Fails if the value is missing, negative or not a number. For a currency, it also fails if the value or
-    /// a field such as `currency` in one of its enclosing objects names another one.
+    /// a field such as `currency` in one of its enclosing objects or in the facts names another one.
     pub fn amount(&self, limit: &LimitSpec) -> Result<u64, ArgumentFault> {
         let values = self.values_along(&limit.sum)?;
         let (number, marker) = match values.last() {
@@ -88,7 +88,7 @@ impl<'a> CallValues<'a> {
             let is_own = |name: &str| name.eq_ignore_ascii_case(code) || CURRENCY_SYMBOLS.contains(&(code, name));
             let names_other = |field: &Value<'_>| !field.as_text().is_some_and(is_own);
             if !(marker.is_empty() || is_own(marker))
-                || values.iter().copied().flat_map(currency_fields).any(names_other)
+                || values.iter().copied().chain(self.context.get("facts")).flat_map(currency_fields).any(names_other)
             {
                 return Err(ArgumentFault::OtherCurrency);
             }
@@ -130,7 +130,7 @@ fn currency_fields<'v, 'a>(object: &'v Value<'a>) -> Vec<&'v Value<'a>> {
     let mut currencies = Vec::new();
     for (name, value) in fields {
         let name = names::with_server(name);
-        let last_word = name.trim_end_matches("_code").rsplit('_').next();
+        let last_word = name.rsplit('_').find(|word| !matches!(*word, "code" | "iso" | "name" | "symbol" | "unit"));
         if last_word == Some("currency") && !matches!(value, Value::Null | Value::Bool(_)) {
             currencies.push(value);
         }
@@ -169,11 +169,20 @@ mod tests {
             (r#"{"amount": -0.01}"#, Err(ArgumentFault::NegativeAmount)),
             (r#"{"amount": "5 EUR"}"#, Err(ArgumentFault::OtherCurrency)),
             (r#"{"amount": 5, "currencyCode": "KWD"}"#, Err(ArgumentFault::OtherCurrency)),
+            (r#"{"amount": 5, "currency_iso_code": "KWD"}"#, Err(ArgumentFault::OtherCurrency)),
             (r#"{"amount": 5, "currency": {"code": "usd"}}"#, Err(ArgumentFault::OtherCurrency)),
         ] {
             let action = action(ActionKind::ToolCall, "refund", args);
             assert_eq!(CallValues::of(&action).amount(&limit("args.amount", "usd_micros")), expected, "{args}");
         }
+    }
+
+    #[test]
+    fn a_fact_can_name_another_currency() {
+        let mut action = action(ActionKind::ToolCall, "refund", r#"{"amount": 5}"#);
+        action.context_json = r#"{"facts": {"currency": "KWD"}}"#.to_owned();
+        let counted = CallValues::of(&action).amount(&limit("args.amount", "usd_micros"));
+        assert_eq!(counted, Err(ArgumentFault::OtherCurrency));
     }
 
     #[test]
