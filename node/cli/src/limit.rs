@@ -393,7 +393,12 @@ fn print_usage(usage: &[LimitUsage], format: Format) -> anyhow::Result<()> {
         ]
     });
     let header = ["LIMIT", "UNIT", "AMOUNT", "SPENT", "RESERVED", "LEFT", "RESETS IN", "STATE"];
-    format.list(&usage, &header, rows, "no limits apply to this tenant")?;
+    format.list(
+        &usage,
+        &header,
+        rows,
+        "no counters match; limits per user or argument are listed only without an agent",
+    )?;
 
     if usage.iter().any(|entry| entry.key.get(KeyPart::User.as_str()).is_some_and(String::is_empty)) {
         eprint_line(

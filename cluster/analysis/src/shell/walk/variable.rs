@@ -119,7 +119,7 @@ impl Walker<'_> {
 
 /// Returns `true` for an expansion such as `${KEY:0:4}`, which reveals little more than the kind of a key.
 fn is_short_prefix(variable: &Variable<'_>) -> bool {
-    let [Part::Literal(range)] = &variable.operand[..] else { return false };
+    let [Part::Plain(range)] = &variable.operand[..] else { return false };
     let length = range.trim_start_matches('0').strip_prefix(':').and_then(|length| length.parse::<usize>().ok());
     variable.operator == ":" && length.is_some_and(|length| length <= PREFIX_CHARS_MAX)
 }
