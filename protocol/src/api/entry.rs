@@ -74,7 +74,7 @@ pub struct EntryQuery {
     pub home: Option<String>,
     /// Return only entries of this agent. Requires `tenant`.
     pub agent: Option<String>,
-    /// Return only entries of this session. Requires `tenant`.
+    /// Return only this session's decisions and charges. Requires `tenant`.
     pub session: Option<String>,
     /// Return only entries with this action name. Requires `tenant`.
     pub tool: Option<String>,

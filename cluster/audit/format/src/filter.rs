@@ -19,7 +19,7 @@ pub struct Filter {
     pub tenant: Option<KeyedId>,
     /// Keyed id of the agent.
     pub agent: Option<KeyedId>,
-    /// Keyed id of a decision's session.
+    /// Keyed id of the session. See [`LeafEvent::session`].
     pub session: Option<KeyedId>,
     /// Keyed id of a decision's action name.
     pub tool: Option<KeyedId>,
@@ -63,6 +63,7 @@ impl Filter {
             && self.kind.is_none_or(|kind| kind == leaf.event.kind_byte())
             && self.tenant.is_none_or(|expected| expected == tenant)
             && self.agent.is_none_or(|expected| expected == agent)
+            && self.session.is_none_or(|expected| expected == leaf.event.session())
             && self.user.is_none_or(|expected| expected == leaf.event.user())
             && (!self.estimated || leaf.event.is_estimated())
             && (!self.has_decision_criteria() || self.matches_decision(&leaf.event))
@@ -70,7 +71,7 @@ impl Filter {
 
     /// Returns `true` if the filter sets a field that only decisions have.
     pub fn has_decision_criteria(&self) -> bool {
-        let has_decision_id = [self.session, self.tool, self.cohort, self.region].iter().any(Option::is_some);
+        let has_decision_id = [self.tool, self.cohort, self.region].iter().any(Option::is_some);
         has_decision_id || self.observed || self.rule.is_some() || self.verdict.is_some() || self.has_risk_range()
     }
 
@@ -105,8 +106,7 @@ impl Filter {
             (decision.verdict, &decision.rules)
         };
         let (risk_min, risk_max) = self.risk_range();
-        self.session.is_none_or(|expected| expected == decision.session)
-            && self.tool.is_none_or(|expected| expected == decision.tool)
+        self.tool.is_none_or(|expected| expected == decision.tool)
             && self.cohort.is_none_or(|expected| expected == decision.cohort)
             && self.region.is_none_or(|expected| expected == decision.region)
             && self.verdict.is_none_or(|expected| expected == verdict)

@@ -118,6 +118,15 @@ impl LeafEvent {
         }
     }
 
+    /// Returns the keyed id of the session of a decision or charge, or else [`KeyedId::NONE`].
+    pub fn session(&self) -> KeyedId {
+        match self {
+            Self::Decision(decision) => decision.session,
+            Self::Charge(charge) => charge.session,
+            _ => KeyedId::NONE,
+        }
+    }
+
     /// Returns `true` if the event charges an estimated amount.
     pub fn is_estimated(&self) -> bool {
         match self {

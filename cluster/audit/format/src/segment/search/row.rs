@@ -83,10 +83,10 @@ impl Rows {
             row.kind = leaf.event.kind_byte();
             row.tenant = index_key(tenant);
             row.agent = index_key(agent);
+            row.session = index_key(leaf.event.session());
             row.user = index_key(leaf.event.user());
             row.tag = leaf.event.is_estimated().then_some(TAG_ESTIMATED);
             if let LeafEvent::Decision(decision) = &leaf.event {
-                row.session = index_key(decision.session);
                 row.tool = index_key(decision.tool);
                 row.risk = decision.risk;
                 row.verdict = decision.verdict;
