@@ -15,6 +15,7 @@ use nethical_protocol::topology::presets::format_residency;
 use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::{self, AdminClient};
 use crate::connect::local;
+use crate::enforcement::hook::describe_hooks;
 use crate::node::{POLL_INTERVAL, rebalance, watch};
 use crate::output::{self, Exit, Format, exit_error, format_ids, or_dash, text_or_dash};
 use crate::time_args;
@@ -59,6 +60,9 @@ pub struct StatusArgs {
 struct StatusOutput<'a> {
     /// The command's exit code.
     exit: u8,
+    /// The state of this machine's hooks, if they use the cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hooks: Option<&'a str>,
     #[serde(flatten)]
     status: &'a ClusterStatus,
 }
@@ -84,7 +88,8 @@ pub async fn run(args: StatusArgs, format: Format) -> anyhow::Result<()> {
     check_channels(&client, &mut status.diagnosis).await;
     let is_ready = rebalance::health_problem(&status).is_none();
     let exit = if is_ready { 0 } else { Exit::Unhealthy as u8 };
-    format.print(&StatusOutput { exit, status: &status }, || print(&status))?;
+    let hooks = describe_hooks(&client).await;
+    format.print(&StatusOutput { exit, hooks: hooks.as_deref(), status: &status }, || print(&status, hooks.clone()))?;
     if is_ready { Ok(()) } else { Err(exit_error(Exit::Unhealthy, status.diagnosis.summary)) }
 }
 
@@ -220,12 +225,12 @@ fn available_partition_count(status: &ClusterStatus) -> usize {
 }
 
 /// Prints the diagnosis, followed by the tables of nodes and partitions.
-fn print(status: &ClusterStatus) -> anyhow::Result<()> {
+fn print(status: &ClusterStatus, hooks: Option<String>) -> anyhow::Result<()> {
     let diagnosis = &status.diagnosis;
     let next = diagnosis.next_command.as_ref().map(|next| format!("next: {next}"));
     let details = diagnosis.details.iter().map(|detail| format!("- {detail}"));
     let survival = Some(status.survival.clone()).filter(|survival| !survival.is_empty());
-    let summary_lines = [diagnosis.summary.clone()].into_iter().chain(survival).chain(next);
+    let summary_lines = [diagnosis.summary.clone()].into_iter().chain(survival).chain(hooks).chain(next);
     let level = (diagnosis.level != Level::L0).then(|| format!("degradation level {}", diagnosis.level.as_str()));
     for line in summary_lines.chain(details).chain(level).chain(home_lines(status)) {
         let line = output::sanitize(&line);

@@ -445,7 +445,8 @@ fn hooks_and_commands_start_the_local_node_after_a_crash() {
     user.crash_node();
     user.succeed("doctor");
     let status = user.succeed("status");
-    assert!(!status.contains("next:") && !status.contains("under-replicated"), "{status}");
+    assert!(!status.contains("next:") && !status.contains("replicated"), "{status}");
+    assert!(status.contains("hooks: enforcing for claude-code"), "{status}");
 
     user.crash_node();
     let address = user.node_address();

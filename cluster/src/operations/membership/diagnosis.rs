@@ -187,6 +187,9 @@ impl<'a> Triage<'a> {
             format!(", but {BACKUP_OUTAGE}")
         } else if let Some((_, usage)) = self.tables().find(|(_, usage)| usage.is_rejecting()) {
             format!(", but the table `{}` is full, so some actions are blocked", usage.table.as_str())
+        } else if self.status.nodes.len() == 1 && self.status.replication_factor == 1 {
+            // A single replica was configured, as on a laptop.
+            String::new()
         } else if unreplicated.len() == self.partitions.len() {
             ", but data is not replicated: if a node fails, agents must wait".to_owned()
         } else if homes.len() == 1 {

@@ -32,6 +32,7 @@ mod sandbox_setup;
 mod service;
 mod settings;
 mod spend;
+mod summary;
 mod system;
 mod withhold;
 
@@ -43,6 +44,7 @@ pub use facts::child as facts_child;
 pub(super) use facts::{SESSIONS_DIRECTORY, add_file_facts};
 use installed::Installation;
 pub use installed::watch;
+pub(crate) use summary::describe_hooks;
 pub use withhold::{copilot_replacement, withheld_result};
 
 /// Authorize the tool calls of coding agents such as Claude Code.

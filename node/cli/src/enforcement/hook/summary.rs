@@ -1,0 +1,48 @@
+//! Describes for `nethical status` whether the hooks on this machine enforce their verdicts.
+
+use itertools::Itertools;
+
+use nethical_protocol::api::ListTenants;
+use nethical_protocol::control::TenantSpec;
+use nethical_protocol::decision::EnforcementMode;
+
+use super::codex;
+use super::coding_agent::CodingAgent;
+use super::installed::{Installation, InstalledHook};
+use crate::connect::http::AdminClient;
+use crate::connect::layout::Layout;
+
+/// Returns one line about the installed hooks that use the cluster of `client`, or `None` if there are none.
+pub async fn describe_hooks(client: &AdminClient) -> Option<String> {
+    let (layout, installation) = Layout::installed().into_iter().find_map(|layout| {
+        let installation = Installation::load(&layout.profile).ok()?;
+        let is_relevant = !installation.hooks.is_empty() && installation.profile.covers(&[client.origin()]);
+        is_relevant.then_some((layout, installation))
+    })?;
+    let (active, inactive): (Vec<_>, Vec<_>) = installation.hooks.iter().partition(|hook| will_run(&layout, hook));
+    let names = |hooks: &[&InstalledHook]| hooks.iter().map(|hook| hook.coding_agent.name()).unique().join(", ");
+
+    // The credential may not be allowed to list tenants, and an API key can imply its tenant.
+    let tenants = client.prepare(&ListTenants {}).probe().json::<Vec<TenantSpec>>().await;
+    let tenant = tenants.iter().flatten().find(|spec| Some(&spec.tenant) == installation.profile.tenant.as_ref());
+    let state = match tenant {
+        Some(spec) if spec.mode == Some(EnforcementMode::Observe) => "only observing",
+        Some(_) => "enforcing",
+        None => "installed",
+    };
+
+    let mut parts = Vec::new();
+    if !active.is_empty() {
+        parts.push(format!("{state} for {}", names(&active)));
+    }
+    if !inactive.is_empty() {
+        parts.push(format!("NOT RUNNING for {}; run `nethical doctor`", names(&inactive)));
+    }
+    Some(format!("hooks: {}", parts.join("; ")))
+}
+
+/// Returns `true` if the hook is in its settings file, and the coding agent does not ignore it there.
+fn will_run(layout: &Layout, hook: &InstalledHook) -> bool {
+    let needs_trust = hook.coding_agent == CodingAgent::Codex && !layout.is_system;
+    hook.is_currently_active() && (!needs_trust || codex::require_trust(&hook.settings, &hook.entries()).is_ok())
+}
