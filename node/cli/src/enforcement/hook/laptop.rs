@@ -92,7 +92,8 @@ impl LaptopNode {
     /// Creates the tenant if it does not exist, and updates the base of its own policy.
     pub async fn prepare_tenant(&self, tenant: &str) -> anyhow::Result<()> {
         if !self.admin.call(ListTenants {}).await?.iter().any(|spec| spec.tenant == tenant) {
-            let request = PutTenant { tenant: tenant.to_owned(), body: TenantSpec::new(tenant) };
+            let body = TenantSpec { text_search: Some(true), ..TenantSpec::new(tenant) };
+            let request = PutTenant { tenant: tenant.to_owned(), body };
             require_acknowledged(&self.admin.call(request).await?)?;
         }
         policy::prepare_tenant(&self.admin, tenant).await;
