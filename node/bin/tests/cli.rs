@@ -120,7 +120,7 @@ fn invalid_invocations_fail_with_the_right_exit_code_and_an_explanation() {
     let cases: [(&[&str], i32, &str); 17] = [
         (&["bogus"], 2, "bogus"),
         (&["staus"], 2, "'status'"),
-        (&["agent", "show", "airline"], 2, "<AGENT>"),
+        (&["agent", "show", "airline"], 2, "specify the tenant"),
         (&["submit", "/nonexistent"], 2, "correct the path"),
         (&["submit", "/"], 2, "specify a file instead of a directory"),
         (&["submit", binary], 2, "UTF-8"),

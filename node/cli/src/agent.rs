@@ -71,9 +71,10 @@ pub enum AgentCommand {
 }
 
 #[derive(Debug, Args)]
+#[command(allow_missing_positional = true)]
 pub struct AgentArgs {
-    /// Tenant that owns the agent.
-    tenant: String,
+    /// Tenant that owns the agent. Default: the tenant of your installed hooks.
+    tenant: Option<String>,
     /// Name of the agent.
     agent: String,
     #[command(flatten)]
@@ -123,6 +124,7 @@ pub async fn run(command: AgentCommand, format: Format) -> anyhow::Result<()> {
         }
         AgentCommand::Show(args) => show(args, format).await,
         AgentCommand::Quarantine { agent: AgentArgs { tenant, agent, endpoint }, hold } => {
+            let tenant = endpoint.tenant_or_default(tenant)?;
             let description = format!("quarantine of {tenant}/{agent}");
             let HoldArgs { reason, by, allow_unmatched, ttl_s, effect, approvers, approver_names } = hold;
             let approver = String::new();
@@ -132,6 +134,7 @@ pub async fn run(command: AgentCommand, format: Format) -> anyhow::Result<()> {
             report_hold(&view, &description, ack_label(&view.ack), format)
         }
         AgentCommand::Release { agent: AgentArgs { tenant, agent, endpoint }, approver } => {
+            let tenant = endpoint.tenant_or_default(tenant)?;
             let description = format!("release of {tenant}/{agent}");
             let body = AgentHoldRequest { approver, ..Default::default() };
             let view = endpoint.call(ReleaseAgent { tenant, agent, body }).await?;
@@ -169,7 +172,8 @@ fn agent_row(listed: &ListedAgent) -> [String; 7] {
 }
 
 async fn show(args: AgentArgs, format: Format) -> anyhow::Result<()> {
-    let view = args.endpoint.call(GetAgent { tenant: args.tenant, agent: args.agent }).await?;
+    let tenant = args.endpoint.tenant_or_default(args.tenant)?;
+    let view = args.endpoint.call(GetAgent { tenant, agent: args.agent }).await?;
     let header = ["TENANT", "AGENT", "STATE", "RISK", "ACTIONS", "DENIED", "VIOLATIONS"];
     let risk = format!("{} {}", view.risk, view.tier);
     let row = row![view.tenant, view.agent, view.state.as_str(), risk, view.actions, view.denied, view.violations];

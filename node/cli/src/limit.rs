@@ -64,8 +64,8 @@ pub enum LimitCommand {
         nethical limit usage airline gpt-4o-airline-00"
     )]
     Usage {
-        /// Tenant that the limits apply to.
-        tenant: String,
+        /// Tenant that the limits apply to. Default: the tenant of your installed hooks.
+        tenant: Option<String>,
         /// Show only the usage that counts against this agent.
         agent: Option<String>,
         /// Show this user's usage of the limits that count separately for each user.
@@ -83,9 +83,10 @@ pub enum LimitCommand {
     },
     /// Remove a limit and discard the usage that it has counted.
     #[command(after_help = "Example:\n  nethical limit remove airline per-agent")]
+    #[command(allow_missing_positional = true)]
     Remove {
-        /// Tenant that the limit applies to.
-        tenant: String,
+        /// Tenant that the limit applies to. Default: the tenant of your installed hooks.
+        tenant: Option<String>,
         /// Id of the limit.
         id: String,
         #[command(flatten)]
@@ -101,10 +102,11 @@ pub enum LimitCommand {
 }
 
 #[derive(Debug, Args)]
+#[command(allow_missing_positional = true)]
 pub struct SetArgs {
     /// Tenant that the limit applies to, or '*' for one limit shared by all tenants. A limit for
-    /// '*' can count only requests, not tokens or money.
-    tenant: String,
+    /// '*' can count only requests, not tokens or money. Default: the tenant of your installed hooks.
+    tenant: Option<String>,
     /// Id that you choose for the limit, such as daily-money. It must be unique within the tenant.
     id: String,
     #[command(flatten)]
@@ -272,7 +274,7 @@ impl SetArgs {
             cohort: self.cohort.clone(),
             except: self.except.clone(),
             timezone: self.timezone.clone(),
-            ..LimitSpec::new(&self.tenant, &self.id, self.limit_kind()?)
+            ..LimitSpec::new(&self.endpoint.tenant_or_default(self.tenant.clone())?, &self.id, self.limit_kind()?)
         })
     }
 
@@ -332,6 +334,7 @@ pub async fn run(command: LimitCommand, format: Format) -> anyhow::Result<()> {
             Box::pin(set::run(&args.endpoint.connect()?, spec, args.reset_usage, format)).await
         }
         LimitCommand::Remove { tenant, id, endpoint } => {
+            let tenant = endpoint.tenant_or_default(tenant)?;
             let description = format!("removal of limit {tenant}/{id}");
             report_ack(&endpoint.call(RemoveLimit { tenant, id }).await?, &description, format)
         }
@@ -343,6 +346,7 @@ pub async fn run(command: LimitCommand, format: Format) -> anyhow::Result<()> {
             print_limits(&limits, format)
         }
         LimitCommand::Usage { tenant, agent, user, id, limit, endpoint } => {
+            let tenant = endpoint.tenant_or_default(tenant)?;
             let name_query = EntryQuery { tenant: Some(tenant.clone()), agent: agent.clone(), ..EntryQuery::default() };
             let agent = agent.unwrap_or_default();
             let user = user.unwrap_or_default();

@@ -444,6 +444,9 @@ fn hooks_and_commands_start_the_local_node_after_a_crash() {
 
     user.crash_node();
     user.succeed("doctor");
+    for line in ["agent show claude-code", "audit query --agent claude-code --text ls", "limit usage"] {
+        user.succeed(line);
+    }
     let status = user.succeed("status");
     assert!(!status.contains("next:") && !status.contains("replicated"), "{status}");
     assert!(status.contains("hooks: enforcing for claude-code"), "{status}");

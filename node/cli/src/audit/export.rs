@@ -98,6 +98,7 @@ enum Sink {
 /// Runs `nethical audit export`. The oldest entries are exported first, so that a later run can
 /// append newer entries.
 pub async fn run(mut args: ExportArgs, format: Format) -> anyhow::Result<()> {
+    args.filter.resolve_tenant(&args.endpoint)?;
     let admin = args.endpoint.connect()?;
     let cluster = admin.call(GetVerifierKeys {}).await?.cluster;
     let mut sink = Sink::open(&args, cluster)?;

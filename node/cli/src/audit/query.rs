@@ -38,21 +38,21 @@ pub struct FilterArgs {
     /// region).
     #[arg(long, conflicts_with = "group")]
     home: Option<String>,
-    /// Select only audit records of this tenant.
+    /// Select only audit records of this tenant. --agent, --user, --session, --tool and --text need a
+    /// tenant, and default to that of your installed hooks.
     #[arg(long)]
     tenant: Option<String>,
-    /// Select only audit records of this agent. Requires --tenant.
-    #[arg(long, requires = "tenant")]
+    /// Select only audit records of this agent.
+    #[arg(long)]
     agent: Option<String>,
-    /// Select only audit records of actions for this user (`context.user`). Requires --tenant.
-    #[arg(long, requires = "tenant")]
+    /// Select only audit records of actions for this user (`context.user`).
+    #[arg(long)]
     user: Option<String>,
-    /// Select only audit records of this session (one task of an agent). Requires --tenant.
-    #[arg(long, requires = "tenant")]
+    /// Select only audit records of this session (one task of an agent).
+    #[arg(long)]
     session: Option<String>,
     /// Select only audit records of calls to this tool, or of other actions with this name.
-    /// Requires --tenant.
-    #[arg(long, requires = "tenant")]
+    #[arg(long)]
     tool: Option<String>,
     /// Select only audit records written at or after this time, such as 7d (seven days ago),
     /// 2026-01-31, 2026-01-31T09:00 or yesterday.
@@ -89,7 +89,7 @@ pub struct FilterArgs {
     /// Select only audit records whose text has all of these search terms. A term is a word
     /// (refund), a phrase ("in a row") or a prefix (begin*). Text search must be enabled for the
     /// tenant.
-    #[arg(long, requires = "tenant", value_name = "WORDS")]
+    #[arg(long, value_name = "WORDS")]
     text: Option<String>,
 }
 
@@ -118,6 +118,17 @@ pub struct QueryArgs {
 }
 
 impl FilterArgs {
+    /// Selects the profile's tenant if a filter needs a tenant and none is given.
+    ///
+    /// # Errors
+    /// Fails like [`EndpointArgs::tenant_or_default`].
+    pub fn resolve_tenant(&mut self, endpoint: &EndpointArgs) -> anyhow::Result<()> {
+        if [&self.agent, &self.user, &self.session, &self.tool, &self.text].iter().any(|filter| filter.is_some()) {
+            self.tenant = Some(endpoint.tenant_or_default(self.tenant.take())?);
+        }
+        Ok(())
+    }
+
     /// Returns the filters as HTTP query parameters.
     pub fn query_parameters(&self) -> Vec<(String, String)> {
         let fields = serde_json::json!(self.entry_query());
@@ -341,7 +352,8 @@ fn append_page(page: &mut EntryPage, next: EntryPage) {
 }
 
 /// Runs `nethical audit query`.
-pub async fn run(args: QueryArgs, format: Format) -> anyhow::Result<()> {
+pub async fn run(mut args: QueryArgs, format: Format) -> anyhow::Result<()> {
+    args.filter.resolve_tenant(&args.endpoint)?;
     let entries_max = if args.all { ALL_ENTRIES_MAX } else { args.limit as usize };
     let mut pager =
         Pager::new(args.endpoint.connect()?, &args.filter, &args.order, entries_max.min(PAGE_ENTRIES_MAX), args.cursor);

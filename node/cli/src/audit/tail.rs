@@ -74,7 +74,8 @@ enum CloseReason {
 }
 
 /// Runs `nethical audit tail`.
-pub async fn run(args: TailArgs, format: Format) -> anyhow::Result<()> {
+pub async fn run(mut args: TailArgs, format: Format) -> anyhow::Result<()> {
+    args.filter.resolve_tenant(&args.endpoint)?;
     let admin = args.endpoint.connect()?;
     let query = args.filter.query_parameters();
     let cursor = args.cursor.clone();

@@ -5,7 +5,9 @@ use clap::Args;
 use nethical_protocol::api::Operation;
 
 use crate::connect::current::Selection;
+use crate::connect::profile::Profile;
 use crate::connect::{http, local};
+use crate::output::{Exit, exit_error};
 
 /// The environment variable with a comma-separated list of endpoints. It is used if `--endpoint` is
 /// not given.
@@ -73,6 +75,19 @@ impl EndpointArgs {
             http::AdminClient::new(server, self.token.clone()).map(|admin| admin.selected_by(selection.source))
         };
         selection.endpoints.iter().map(client).collect()
+    }
+
+    /// Returns the `given` tenant, or else that of the profile if the endpoint is the profile's.
+    ///
+    /// # Errors
+    /// Fails with exit code 2 if there is neither.
+    pub fn tenant_or_default(&self, given: Option<String>) -> anyhow::Result<String> {
+        if let Some(tenant) = given {
+            return Ok(tenant);
+        }
+        let endpoints = Selection::select(self.http_endpoints())?.endpoints;
+        let tenant = Profile::covering(&endpoints).and_then(|profile| profile.tenant);
+        tenant.ok_or_else(|| exit_error(Exit::Usage, "specify the tenant; `nethical tenant list` shows all tenants"))
     }
 
     /// Returns `true` if the endpoint is the default, `local`, or an empty list.
