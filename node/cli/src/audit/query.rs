@@ -20,6 +20,8 @@ use crate::connect::outages::{self, Retries};
 use crate::output::{self, Exit, Format, exit_error, or_dash};
 use crate::time_args::TimeArg;
 
+mod calls;
+
 /// Maximum number of entries that `--all` holds in memory. `audit export` streams its output and
 /// has no such limit.
 const ALL_ENTRIES_MAX: usize = 100_000;
@@ -83,7 +85,8 @@ pub struct FilterArgs {
     /// Select only this kind of audit record: decision, control (a configuration change),
     /// hold-placed, hold-lifted, era-opened, reservation-ended, approval-decided, denials-repeated,
     /// subjects-erased, notice, charge (an adjustment or reported usage), targets-changed or lost (the
-    /// placeholder for a damaged record).
+    /// placeholder for a damaged record). Without it, the table of `audit query` combines a call with its
+    /// result, and omits reported usage.
     #[arg(long)]
     kind: Option<String>,
     /// Select only audit records whose text has all of these search terms. A term is a word
@@ -375,7 +378,11 @@ pub async fn run(mut args: QueryArgs, format: Format) -> anyhow::Result<()> {
 }
 
 fn print(page: &EntryPage, filter: FilterArgs) -> anyhow::Result<()> {
-    output::print_rows(&COLUMNS, entry_rows(&page.entries), "no entries")?;
+    if filter.kind.is_some() {
+        output::print_rows(&COLUMNS, entry_rows(&page.entries), "no entries")?;
+    } else {
+        print_calls(&page.entries)?;
+    }
     if !page.provisional_entries.is_empty() {
         output::print_line("\nprovisional entries, from replicas that may lag and cannot decrypt their content:")?;
         output::print_rows(&COLUMNS, entry_rows(&page.provisional_entries), "no entries")?;
@@ -386,21 +393,48 @@ fn print(page: &EntryPage, filter: FilterArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns one table row per event. A configuration change appears once in the log of every
-/// partition, so its duplicates are omitted.
-fn entry_rows(entries: &[EntryView]) -> Vec<[String; 8]> {
+/// Prints one row per call, with its outcome next to its verdict. If all calls are of coding agents in one tenant,
+/// their project is shown instead of the tenant.
+fn print_calls(entries: &[EntryView]) -> anyhow::Result<()> {
+    let has_one_tenant = entries.iter().filter_map(|entry| entry.details.tenant.as_ref()).all_equal();
+    let shows_project = has_one_tenant && entries.iter().any(|entry| calls::project(entry).is_some());
+
     let mut rows = Vec::new();
     let mut seen_revisions = BTreeSet::new();
-    for entry in entries {
-        if control_changes(entry).next().is_none() {
-            rows.push(entry_cells(entry));
-        }
-        for (_, text) in control_changes(entry).filter(|(revision, _)| seen_revisions.insert(*revision)) {
-            let mut row = entry_cells(entry);
-            let [.., details] = &mut row;
-            *details = text;
+    for calls::Row { entry, outcome } in calls::combine(entries) {
+        for mut row in rows_of(entry, &mut seen_revisions) {
+            let [_, _, tenant, _, _, _, verdict, _] = &mut row;
+            if shows_project {
+                calls::project(entry).unwrap_or("-").clone_into(tenant);
+            }
+            if let Some(outcome) = outcome {
+                *verdict = format!("{verdict}, {outcome}");
+            }
             rows.push(row);
         }
+    }
+    let columns = COLUMNS.map(|column| if shows_project && column == "TENANT" { "PROJECT" } else { column });
+    output::print_rows(&columns, rows, "no entries")
+}
+
+/// Returns one table row per event.
+fn entry_rows(entries: &[EntryView]) -> Vec<[String; 8]> {
+    let mut seen_revisions = BTreeSet::new();
+    entries.iter().flat_map(|entry| rows_of(entry, &mut seen_revisions)).collect()
+}
+
+/// Returns the rows of one entry. A configuration change appears once in the log of every partition,
+/// so it is omitted if its revision is in `seen_revisions`.
+fn rows_of(entry: &EntryView, seen_revisions: &mut BTreeSet<u64>) -> Vec<[String; 8]> {
+    if control_changes(entry).next().is_none() {
+        return vec![entry_cells(entry)];
+    }
+    let mut rows = Vec::new();
+    for (_, text) in control_changes(entry).filter(|(revision, _)| seen_revisions.insert(*revision)) {
+        let mut row = entry_cells(entry);
+        let [.., details] = &mut row;
+        *details = text;
+        rows.push(row);
     }
     rows
 }

@@ -120,6 +120,9 @@ struct ActionContext<'a> {
     local_facts: Option<&'a LocalFacts>,
     #[serde(skip_serializing_if = "Option::is_none")]
     call: Option<ReportedCall>,
+    /// For a result, the request id of its call.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    call_id: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     budget_model: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -251,8 +254,14 @@ impl<'a> Event<'a> {
         let name = if self.tool_name.is_some() { self.tool().1 } else { "prompt".to_owned() };
         let (resource_type, resource_id) = self.resource(&name);
 
-        let context =
-            ActionContext { call: self.reported_call(), failed: self.has_failed(), by_hook: true, ..self.context() };
+        let call_id = self.tool_use_id.as_deref().map(id::shortened);
+        let context = ActionContext {
+            call: self.reported_call(),
+            call_id,
+            failed: self.has_failed(),
+            by_hook: true,
+            ..self.context()
+        };
         let session = self.session_id.clone().unwrap_or_default();
         Action { session, name, resource_type, resource_id, context_json: context.to_json(), ..identity }
     }
