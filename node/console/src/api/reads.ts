@@ -10,6 +10,7 @@ export type EntryQuery = NonNullable<operations["listEntries"]["parameters"]["qu
 
 /** An action as it is stored in the audit trail. */
 export interface Action {
+  request_id: string;
   tenant: string;
   agent: string;
   session: string;

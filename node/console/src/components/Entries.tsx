@@ -4,8 +4,10 @@ import type { ReactNode } from "react";
 import { Link } from "wouter";
 import type { Schemas } from "../api/client";
 import { type Action, actionOf } from "../api/reads";
+import { useSessionName } from "../api/sessionName";
 import { address, type Params } from "../lib/address";
 import { useMay, useTenant } from "../lib/caller";
+import { callsOf, projectOf } from "../lib/calls";
 import { COST_DECIMALS, count, money, number } from "../lib/format";
 import { Badge } from "./Badge";
 import { Harms } from "./Harms";
@@ -72,11 +74,14 @@ export function AgentLink({ tenant, agent }: Named) {
   );
 }
 
-export function SessionLink({ tenant, agent, session }: Named & { session: string }) {
-  if (!useMay("read")) return <Text>{session}</Text>;
+/** Links to a session. If `project` is set, the session is a coding agent's, and is shown by its name. */
+export function SessionLink({ tenant, agent, session, project }: Named & { session: string; project?: string }) {
+  const mayRead = useMay("read");
+  const name = useSessionName(tenant, session, mayRead && !!project);
+  if (!mayRead) return <Text>{session}</Text>;
   return (
     <Link className="name" href={address("/sessions", { tenant, agent, session })}>
-      <Text>{session}</Text>
+      <Text>{name}</Text>
     </Link>
   );
 }
@@ -86,6 +91,9 @@ export type EntryRow = Omit<Schemas["LiveDecision"], "verdict"> & {
   verdict: string;
   user?: Action["user"];
   session?: string;
+  project?: string;
+  /** What became of the call, such as `ran`. */
+  outcome?: string;
   /** The tokens and money that the record charges or reserves, as text. */
   cost?: string;
   /** For a settlement, the id of the decision whose reservation it ends. */
@@ -172,6 +180,7 @@ export function rowOf(entry: Schemas["EntryView"]): EntryRow {
     agent,
     user: actionOf(entry)?.user,
     session: actionOf(entry)?.session,
+    project: projectOf(actionOf(entry)),
     kind: entry.decision && actionOf(entry)?.kind,
     name: titleOf(entry),
     summary,
@@ -181,6 +190,11 @@ export function rowOf(entry: Schemas["EntryView"]): EntryRow {
     cost: costOf(entry),
     settles: (isSettlement && decision) || undefined,
   };
+}
+
+/** Returns one row per call for `entries`, which are ordered newest first. */
+export function callRows(entries: Schemas["EntryView"][]): EntryRow[] {
+  return callsOf(entries).map(({ entry, outcome }) => ({ ...rowOf(entry), outcome }));
 }
 
 /** Merges each settlement into the row of its decision, if both are in `rows`, so that a model call is one row. */
@@ -218,11 +232,12 @@ export function ActionCell({ href, ...row }: { href: string } & Pick<EntryRow, "
   );
 }
 
-/** Shows the enforced verdict, and the observed one if there is one. */
-export function Verdict({ verdict, observed }: Pick<EntryRow, "verdict" | "observed">) {
+/** Shows the enforced verdict, followed by the observed one and the call's outcome if they exist. */
+export function Verdict({ verdict, observed, outcome }: Pick<EntryRow, "verdict" | "observed" | "outcome">) {
   return (
     <>
-      <Badge>{verdict}</Badge> {observed && <Badge tone="warn">{`would ${observed}`}</Badge>}
+      <Badge>{verdict}</Badge> {observed && <Badge tone="warn">{`would ${observed}`}</Badge>}{" "}
+      {outcome && <Badge>{outcome}</Badge>}
     </>
   );
 }

@@ -1,6 +1,6 @@
 // Groups a session's audit records into the turns of a conversation.
 //
-// A result does not name its call's record, so the two are matched by agent, user, tool and, if the result has them,
+// A hook's result has the id of its call. Other results are matched by agent, user, tool and, if the result has them,
 // the call's arguments. Parallel calls finish in any order, so a result that matches several calls stays unpaired.
 import { stringify } from "lossless-json";
 import type { Schemas } from "../api/client";
@@ -22,7 +22,7 @@ export function observationOf(entry: Entry): { from?: unknown; content?: unknown
 }
 
 /** Returns what a result's context says about its call. */
-export function outcomeOf(result: Entry): { call?: { args?: unknown }; failed?: unknown } {
+export function outcomeOf(result: Entry): { call?: { args?: unknown }; call_id?: unknown; failed?: unknown } {
   return actionOf(result)?.context ?? {};
 }
 
@@ -32,7 +32,8 @@ function couldAnswer(result: Entry, call: Entry): boolean {
   if (!reported || !called || reported.agent !== called.agent || reported.name !== called.name) return false;
   // A result that was reported through a decision's outcome has no user.
   if (reported.user && reported.user.id !== called.user?.id) return false;
-  const args = outcomeOf(result).call?.args;
+  const { call_id: id, call: { args } = {} } = outcomeOf(result);
+  if (id !== undefined) return id === called.request_id;
   return args === undefined || stringify(args) === stringify(called.args);
 }
 

@@ -3,7 +3,7 @@ import { Link } from "wouter";
 import type { Schemas } from "../api/client";
 import { actionOf, useEntries, useHolds, useStats } from "../api/reads";
 import { Badge } from "../components/Badge";
-import { EntryTable, rowOf, SessionLink, UserLink } from "../components/Entries";
+import { callRows, EntryTable, SessionLink, UserLink } from "../components/Entries";
 import { Card, Notice, Page } from "../components/Layout";
 import { Limits } from "../components/Limits";
 import { Failure, Incomplete, isComplete, Loaded } from "../components/Loaded";
@@ -15,6 +15,7 @@ import { Tile, Totals } from "../components/Tiles";
 import { Relative } from "../components/Time";
 import { address, useParam } from "../lib/address";
 import { useTenant, useTenantFilter } from "../lib/caller";
+import { projectOf } from "../lib/calls";
 import { number } from "../lib/format";
 import { useAgent } from "./Agents";
 
@@ -28,6 +29,8 @@ export function Agent() {
     useStats({ tenant, agent, from: period.from, by: "rule", sort: "blocked" }),
   ];
   const entries = useEntries({ tenant, agent, limit: RECENT }, 10_000);
+  // One long session can fill the recent records, so the sessions before it are found by their prompts.
+  const prompts = useEntries({ tenant, agent, tool: "prompt", limit: RECENT }, 10_000).data?.pages ?? [];
   const filter = useTenantFilter();
   const scope = { scope: "agent", tenant, agent } as const;
   const isHeld = state.data && state.data.state !== "active";
@@ -67,7 +70,10 @@ export function Agent() {
         <Card title="Recent sessions">
           <Loaded from={entries}>
             {({ pages }) => (
-              <Sessions entries={pages.flatMap((page) => page.entries)} isComplete={isComplete(...pages)} />
+              <Sessions
+                entries={[...pages, ...prompts].flatMap((page) => page.entries)}
+                isComplete={isComplete(...pages)}
+              />
             )}
           </Loaded>
         </Card>
@@ -83,10 +89,7 @@ export function Agent() {
               <Incomplete of={pages} />
               <EntryTable
                 hideAgent
-                rows={pages
-                  .flatMap((page) => page.entries)
-                  .slice(0, 20)
-                  .map(rowOf)}
+                rows={callRows(pages.flatMap((page) => page.entries)).slice(0, 20)}
                 isComplete={isComplete(...pages)}
                 empty="No activity yet."
               />
@@ -177,7 +180,7 @@ function Sessions({ entries, isComplete }: { entries: Schemas["EntryView"][]; is
       isComplete={isComplete}
       empty={`No sessions in the last ${RECENT} records.`}
       columns={[
-        { title: "Session", cell: (action) => <SessionLink {...action} /> },
+        { title: "Session", cell: (action) => <SessionLink {...action} project={projectOf(action)} /> },
         newest.some(({ user }) => user) && { title: "User", cell: (action) => <UserLink {...action} /> },
         { title: "Last action", kind: "tight", cell: ({ at }) => <Relative at={at} /> },
       ]}

@@ -2,9 +2,9 @@
 import { Download } from "lucide-react";
 import { useState } from "react";
 import { Link, Redirect, useLocation, useSearch } from "wouter";
-import { api, ok, queries, useChange, useRead } from "../api/client";
+import { api, ok, queries, type Schemas, useChange, useRead } from "../api/client";
 import { type EntryQuery, readCsv, useEntries, useTenants } from "../api/reads";
-import { EntryTable, KIND_OPTIONS, rowOf, SearchLink } from "../components/Entries";
+import { callRows, EntryTable, KIND_OPTIONS, rowOf, SearchLink } from "../components/Entries";
 import { Input, Select, submitted, TenantField, type Values } from "../components/Form";
 import { Card, Page } from "../components/Layout";
 import { Failure, Incomplete, isComplete, Loaded, More } from "../components/Loaded";
@@ -165,13 +165,15 @@ function TenantChoice({ filter }: { filter: Params }) {
 
 function Results({ query }: { query: EntryQuery }) {
   const entries = useEntries(query);
+  // A search for one type of record lists each of them.
+  const toRows = (records: Schemas["EntryView"][]) => (query.kind ? records.map(rowOf) : callRows(records));
   return (
     <Loaded from={entries}>
       {({ pages }) => (
         <>
           <Incomplete of={pages} />
           <EntryTable
-            rows={pages.flatMap((page) => page.entries.map(rowOf))}
+            rows={toRows(pages.flatMap((page) => page.entries))}
             isComplete={isComplete(...pages) && !entries.hasNextPage}
             empty="No matching records."
           />

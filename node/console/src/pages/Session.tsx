@@ -4,6 +4,7 @@ import { stringify } from "lossless-json";
 import { Link } from "wouter";
 import { type Schemas, useRead } from "../api/client";
 import { actionOf, readEntries, useEntries, useHolds } from "../api/reads";
+import { useSessionName } from "../api/sessionName";
 import { Source } from "../components/Action";
 import { toneOf } from "../components/Badge";
 import { costOf, isUserId, Preview, rowOf, UserLink, Verdict, withoutPrefix } from "../components/Entries";
@@ -16,6 +17,7 @@ import { Tile } from "../components/Tiles";
 import { Relative, Time } from "../components/Time";
 import { address, type Params, useParam } from "../lib/address";
 import { useTenant } from "../lib/caller";
+import { isUsage } from "../lib/calls";
 import { observationOf, outcomeOf, type Turn, turnsOf } from "../lib/conversation";
 import { COST_DECIMALS, money } from "../lib/format";
 
@@ -23,11 +25,14 @@ type Entry = Schemas["EntryView"];
 
 /** Maximum number of pages that are searched for the settlements of a session. */
 const SETTLEMENT_PAGES_MAX = 5;
+/** Maximum number of charges that are summed. */
+const CHARGES_MAX = 1_000;
 
 export function Session() {
   const [tenant = "", [agent], [session = ""]] = [useTenant(), useParam("agent"), useParam("session")];
   const entries = useEntries({ tenant, session, order: "asc", limit: 100 }, 5_000);
-  const records = entries.data?.pages.flatMap((page) => page.entries) ?? [];
+  const records = (entries.data?.pages.flatMap((page) => page.entries) ?? []).filter((entry) => !isUsage(entry));
+  const name = useSessionName(tenant, session);
   const named = records.flatMap((entry) => actionOf(entry)?.user ?? []);
   const users = [...new Map(named.map((user) => [`${user.verified} ${user.id}`, user])).values()];
   const settlements = useSettlements(tenant, records);
@@ -41,6 +46,7 @@ export function Session() {
   const lead = (
     <>
       <Text>{agent ? `Agent ${agent} in tenant ${tenant}` : tenant}</Text>
+      {name !== session && <Text>{` · ${session}`}</Text>}
       {users.map((user, at) => (
         <span key={at}>
           {" "}
@@ -52,7 +58,7 @@ export function Session() {
   const back = agent ? { label: "Agent", href: address("/agents/show", { tenant, agent }) } : undefined;
   return (
     <Page
-      title={`Session ${session}`}
+      title={`Session ${name}`}
       lead={lead}
       back={back}
       actions={<HoldButtons scope={{ scope: "session", tenant, session }} />}
@@ -161,8 +167,13 @@ function SessionTotals({ filter, records, settlements, isPartial }: TotalsProps)
   const decisions = records.flatMap((entry) => entry.decision ?? []);
   const having = (...verdicts: string[]) => decisions.filter(({ verdict }) => verdicts.includes(verdict)).length;
   const observed = decisions.filter((decision) => decision.observed).length;
-  const charged = sumCharges([...records, ...settlements]);
-  const lacksCosts = isPartial || records.some((entry) => isUnsettled(entry, settlements));
+  // A coding agent's spend is in charges, which are read separately so that a long session shows all of it.
+  const charges = useEntries({ ...filter, kind: "charge", limit: CHARGES_MAX }, 30_000);
+  const usage = (charges.data?.pages.flatMap((page) => page.entries) ?? []).filter(isUsage);
+  const charged = sumCharges([...records, ...settlements, ...usage]);
+  const lacksUsage = !charges.data || charges.hasNextPage || !isComplete(...charges.data.pages);
+  const lacksCosts =
+    lacksUsage || (isPartial && usage.length === 0) || records.some((entry) => isUnsettled(entry, settlements));
   const search = (more: Params = {}) => ({
     href: address("/decisions", { ...filter, ...more }),
     isLowerBound: isPartial,

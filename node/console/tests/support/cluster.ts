@@ -10,7 +10,7 @@ import { join, resolve } from "node:path";
 import type { Schemas } from "../../src/api/client";
 
 export const REPOSITORY = resolve(import.meta.dirname, "../../../..");
-const BINARY = resolve(process.env.NETHICAL_BIN ?? join(REPOSITORY, "target/debug/nethical"));
+export const BINARY = resolve(process.env.NETHICAL_BIN ?? join(REPOSITORY, "target/debug/nethical"));
 export const NODES = [1, 2, 3];
 
 type Role = "gateway" | "auditor" | "approver" | "operator" | "tenant-admin" | "cluster-admin";
