@@ -11,7 +11,6 @@ import base64
 import os
 import random
 import re
-import shlex
 import signal
 import struct
 import sys
@@ -19,18 +18,11 @@ import time
 import zlib
 from pathlib import Path
 
-from harness import Home, Model
+from harness import Home, Model, check, finish, visible_text
 
 BINARY = os.path.abspath(sys.argv[1])
 # Has the form of an AWS key. Such text occurs by chance in the base64 of real images.
 KEY = "AKIA" + "T4WQ7ZP2MLX6BC5N"
-failures = []
-
-
-def check(name, holds, evidence):
-    print(f"ok: {name}" if holds else f"FAILED: {name}: {str(evidence)[-600:]}", flush=True)
-    if not holds:
-        failures.append(name)
 
 
 def picture():
@@ -55,11 +47,9 @@ def media(home, name, content):
     return str(path), base64.b64encode(content).decode()
 
 
-def approve(home, arguments):
+def approve(home, *arguments):
     """Approves a request on a terminal. Returns the question that the user confirmed."""
-    command = f"{shlex.quote(BINARY)} approval approve {arguments}"
-    output = home.run_as_person("/bin/sh", "-c", 'echo y | script -qec "$0" /dev/null', command)
-    assert output.endswith("exit 0\n"), output
+    output = home.run_and_answer("y", BINARY, "approval", "approve", *arguments)
     return output.split("[y/N]")[0]
 
 
@@ -93,7 +83,7 @@ class User:
         self.prompts = []
 
     def react(self, screen):
-        screen = re.sub(r"\x1b\[[0-9;?<>]*[A-Za-z]|\s", "", screen)
+        screen = visible_text(screen)
         if "1.Yes" not in screen:
             return None
         self.prompts.append(screen)
@@ -125,7 +115,7 @@ def check_claude_code(home):
     check("Claude Code asks before a forced push, and then runs it", is_asked and "new branch" in output, output)
 
     request = re.search(r"\(approval ?([\d.]+)\)", "".join(prompts) + output)[1]
-    question = approve(home, f"{request} --always")
+    question = approve(home, request, "--always")
     check("the confirmation names the push", "git push --force" in question, question)
     respelled = ("Bash", {"command": "git push -f origin topic 2>&1 | tail -n 3", "timeout": 60_000})
     (output,), prompts = claude_session(home, respelled)
@@ -181,7 +171,7 @@ def main():
                 check_agent(home)
             finally:
                 home.run_as_person(BINARY, "hook", "uninstall", "--purge")
-    sys.exit(f"{len(failures)} checks failed" if failures else 0)
+    finish()
 
 
 if __name__ == "__main__":

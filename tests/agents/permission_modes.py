@@ -10,7 +10,7 @@ in a mode in which Nethical relies on `ask`. The server-side safety check passes
 import json
 import re
 
-from harness import Home, Model
+from harness import Home, Model, visible_text
 
 # Must match PROMPTING_MODES in node/src/server/http/adapters/hooks/event.rs.
 PROMPTING_MODES = {"acceptEdits", "auto", "default", "plan"}
@@ -25,7 +25,7 @@ class User:
         self.has_rejected = False
 
     def react(self, screen):
-        screen = re.sub(r"\x1b\[[0-9;?<>]*[A-Za-z]|\s", "", screen)
+        screen = visible_text(screen)
         if "1.Yes" in screen:
             self.prompts += 1
             self.has_rejected = True
