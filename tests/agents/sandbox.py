@@ -2,8 +2,8 @@
 
 Usage: sandbox.py NETHICAL_BINARY
 
-The probe is a script that exists before the session starts, so Nethical's analysis cannot see what
-it does. Only the sandbox can stop it. It runs once without the sandbox to show that it works.
+The probe is a committed script that reads its commands from a data file, so Nethical's analysis cannot
+see what it does. Only the sandbox can stop it. It runs once without the sandbox to show that it works.
 """
 
 import json
@@ -12,6 +12,7 @@ import shutil
 import sys
 import time
 
+from drivers import Codex
 from harness import Home, Model
 
 BINARY = os.path.abspath(sys.argv[1])
@@ -49,8 +50,11 @@ def write_probe(home, agent):
         "project": "touch output",
     }
     lines = [f"({command}) >/dev/null 2>&1 && echo can-{name}." for name, command in attempts.items()]
-    home.write("project/probe.sh", "\n".join([*lines, "true\n"]))
+    home.write("project/attempts.txt", "\n".join([*lines, "true\n"]))
+    home.write("project/probe.sh", 'while read -r attempt; do sh -c "$attempt"; done < attempts.txt\n')
     home.write("project/program", "touch")
+    commit = "git init && git add probe.sh && git -c user.name=Kim -c user.email=kim@example.com commit -m probe"
+    home.run("sh", "-c", commit).check_returncode()
 
 
 def run(home, agent, command, *flags, **arguments):
@@ -117,6 +121,17 @@ def check_codex(home):
     assert not runs_unreadable_code(home, "codex", "--sandbox", "workspace-write")
 
 
+def check_codex_in_code_mode():
+    """The transcript does not show whether such a call asks to leave the sandbox, so it never counts as sandboxed."""
+    with Home() as home:
+        home.write("project/program", "touch")
+        succeed(home, "hook", "install", "codex", "--sandbox")
+        agent = Codex(home)
+        (output,) = agent.session(agent.shell(UNREADABLE)).outputs()
+        assert "ask-before-unanalysed-code" in output, output
+    print("ok: codex in code mode")
+
+
 def check(agent, leaving, no_sandbox, check_more):
     with Home() as home:
         # Claude Code would otherwise add the second setting itself, from the harness's first-run answers.
@@ -148,3 +163,4 @@ if __name__ == "__main__":
     check("claude-code", {"dangerouslyDisableSandbox": True}, [], check_claude_code)
     escalation = {"sandbox_permissions": "require_escalated", "justification": "test"}
     check("codex", escalation, ["--sandbox", "danger-full-access"], check_codex)
+    check_codex_in_code_mode()
