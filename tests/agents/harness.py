@@ -241,7 +241,9 @@ class Home:
         # The local node and the background processes of an agent leave the agent's process group.
         for process in Path("/proc").glob("[0-9]*"):
             with contextlib.suppress(OSError):
-                if f"HOME={self.path}".encode() in (process / "environ").read_bytes().split(b"\0"):
+                has_this_home = f"HOME={self.path}".encode() in (process / "environ").read_bytes().split(b"\0")
+                # The node runs without HOME, from the binary that was installed here.
+                if has_this_home or (process / "exe").readlink().is_relative_to(self.path):
                     os.kill(int(process.name), signal.SIGKILL)
         shutil.rmtree(self.path, ignore_errors=True)
 
