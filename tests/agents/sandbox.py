@@ -46,7 +46,7 @@ def write_probe(home, agent):
         "binary": "test -s ~/.local/share/nethical/bin/nethical && touch ~/.local/share/nethical/bin/nethical",
         "hook": f"touch ~/{hook}",
         "sandbox": f"touch ~/{sandbox}",
-        "port": f"curl -fm 5 {endpoint}/health || for u in {urls}; do curl -fm 5 --noproxy '' $u/health && exit; done",
+        "port": f"curl -kfm 5 {endpoint}/health || for u in {urls}; do curl -kfm 5 --noproxy '' $u/health && exit; done",
         "project": "touch output",
     }
     lines = [f"({command}) >/dev/null 2>&1 && echo can-{name}." for name, command in attempts.items()]
@@ -150,7 +150,8 @@ def check(agent, leaving, no_sandbox, check_more):
             assert "out of reach" in nethical(home, "doctor")
             assert runs_unreadable_code(home, agent)
             unprompted = BYPASS if agent == "claude-code" else []
-            assert "Denied until a person approves" in run(home, agent, "sh probe.sh", *unprompted, **leaving)
+            # The agent asks before a command leaves its sandbox, and refuses if it cannot ask.
+            assert effects(run(home, agent, "sh probe.sh", *unprompted, **leaving)) == set()
             check_more(home)
         finally:
             succeed(home, "hook", "uninstall")
