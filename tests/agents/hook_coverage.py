@@ -113,6 +113,9 @@ def check_untrusted_folder(agent):
     (output,) = agent.session(agent.shell("touch migrations/004.sql")).outputs()
     has_run = (agent.home.project / "migrations/004.sql").exists()
     check(f"{agent.name}: known gap: no hook runs in a folder that the user does not trust", has_run, output)
+    results = agent.home.doctor(BINARY)
+    failed = [result["detail"] for result in results if result["state"] == "failed"]
+    check(f"{agent.name}: `doctor` reports that folder", any("untrusted" in detail for detail in failed), results)
 
 
 def main():

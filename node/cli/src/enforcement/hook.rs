@@ -20,6 +20,7 @@ mod connection;
 pub(crate) mod doctor;
 mod event;
 mod facts;
+mod gemini;
 mod install;
 mod installed;
 mod laptop;

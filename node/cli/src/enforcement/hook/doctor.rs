@@ -21,7 +21,7 @@ use super::coding_agent::{self, CodingAgent, HOOK_TIMEOUT_S};
 use super::event::TEST_FIELD;
 use super::installed::{Installation, InstalledHook};
 use super::runner::Runner;
-use super::{binary, codex, sandbox, sandbox_setup, service, settings, system};
+use super::{binary, codex, gemini, sandbox, sandbox_setup, service, settings, system};
 use crate::connect::layout::Layout;
 use crate::connect::on_demand::START_TIMEOUT;
 use crate::output::{Exit, Format, exit_error, print_line};
@@ -178,6 +178,11 @@ async fn check_settings(installed: &InstalledHook, hook: &HookClient) -> (CheckS
         if let Err(error) = trust_check {
             return (CheckState::Failed, format!("Codex would run ungoverned: {error:#}"));
         }
+    }
+    if installed.coding_agent == CodingAgent::Gemini
+        && let Err(error) = gemini::require_trusted_directory()
+    {
+        return (CheckState::Failed, format!("Gemini CLI would run ungoverned: {error:#}"));
     }
     (CheckState::Ok, format!("the hook is in {settings}"))
 }

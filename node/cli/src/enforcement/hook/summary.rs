@@ -6,9 +6,9 @@ use nethical_protocol::api::ListTenants;
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::decision::EnforcementMode;
 
-use super::codex;
 use super::coding_agent::CodingAgent;
 use super::installed::{Installation, InstalledHook};
+use super::{codex, gemini};
 use crate::connect::http::AdminClient;
 use crate::connect::layout::Layout;
 
@@ -43,6 +43,10 @@ pub async fn describe_hooks(client: &AdminClient) -> Option<String> {
 
 /// Returns `true` if the hook is in its settings file, and the coding agent does not ignore it there.
 fn will_run(layout: &Layout, hook: &InstalledHook) -> bool {
-    let needs_trust = hook.coding_agent == CodingAgent::Codex && !layout.is_system;
-    hook.is_currently_active() && (!needs_trust || codex::require_trust(&hook.settings, &hook.entries()).is_ok())
+    let is_trusted = match hook.coding_agent {
+        CodingAgent::Codex if !layout.is_system => codex::require_trust(&hook.settings, &hook.entries()).is_ok(),
+        CodingAgent::Gemini => gemini::require_trusted_directory().is_ok(),
+        _ => true,
+    };
+    is_trusted && hook.is_currently_active()
 }
