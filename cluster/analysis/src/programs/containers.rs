@@ -76,8 +76,8 @@ fn analyse_docker_run(call: &Invocation<'_>, words: &[Word], is_compose: bool, f
         let source = source.unwrap_or_else(|| mount.value.split(':').next().unwrap_or_default());
         // A container with access to the Docker socket can start other containers that mount any
         // host file.
-        source.starts_with('/')
-            && (PathInfo::classify(&Word::from(source)).path == "/" || source.ends_with("docker.sock"))
+        source.starts_with(['/', '~'])
+            && (matches!(&*PathInfo::classify(&Word::from(source)).path, "/" | "~") || source.ends_with("docker.sock"))
     };
     if !is_compose && (args.has("privileged") || args.occurrences("v volume mount").any(exposes_host)) {
         footprint.add_effects(Effects::PERMISSIONS);
@@ -85,6 +85,11 @@ fn analyse_docker_run(call: &Invocation<'_>, words: &[Word], is_compose: bool, f
     }
     let entrypoint = args.value("entrypoint").map(Word::from);
     let command: Vec<Word> = entrypoint.into_iter().chain(rest.iter().skip(1).cloned()).collect();
+    // Unless an image is a server, its default command is usually a shell or an interpreter.
+    let is_server = args.has("d p detach publish");
+    if command.is_empty() && args.has("i interactive") && args.has("t tty") && !is_server {
+        super::interpreters::check_interactive(call, footprint);
+    }
     call.analyse_child(&command, call.input, footprint)
 }
 

@@ -10,12 +10,15 @@ use crate::{Effects, Footprint};
 
 /// Options with which an interpreter that has no script does some work and exits, as `node --test` does.
 const BATCH_OPTIONS: &str = "S h m modules ini info run test v8-options";
+/// The modules of Python's standard library that run the statements in their standard input.
+const PYTHON_CONSOLE_MODULES: &str = "asyncio code pdb";
 
 /// Analyses `sh -c TEXT`, `sh SCRIPT`, or a shell that reads commands from standard input.
 pub(super) fn analyse_sh(call: &Invocation<'_>, footprint: &mut Footprint) -> Flow {
     let (args, rest) = Args::parse_leading(call.words, "o O rcfile init-file");
-    // An option such as `+e` is not the script.
+    // An option such as `+e` is not the script, and neither is `-`, which ends the options.
     let rest = if first_text(rest).starts_with('+') { &rest[1..] } else { rest };
+    let rest = if first_text(rest) == "-" { &rest[1..] } else { rest };
     match rest.first() {
         // `-n` only checks the syntax.
         _ if args.has("help version") || args.has("n") && !args.has("c i") => Flow::default(),
@@ -39,7 +42,7 @@ pub(super) fn analyse_sh(call: &Invocation<'_>, footprint: &mut Footprint) -> Fl
 
 /// Reports a shell or interpreter that waits for commands, if the action supplies none. An agent can then type
 /// them into its terminal, and Codex sends no hook event for that.
-fn check_interactive(call: &Invocation<'_>, footprint: &mut Footprint) {
+pub(super) fn check_interactive(call: &Invocation<'_>, footprint: &mut Footprint) {
     if call.input.is_absent() && !footprint.is_in_script() {
         super::report_interactive_shell(call.name, footprint);
     }
@@ -133,6 +136,9 @@ pub(super) fn analyse_interpreter(
 
     // `python -m NAME` runs either a local file or an installed program such as `pip`.
     if let Some(module) = args.value("m").filter(|_| language == "python") {
+        if is_in(module, PYTHON_CONSOLE_MODULES) {
+            check_interactive(call, footprint);
+        }
         let words: Vec<Word> = std::iter::once(Word::from(module)).chain(rest.iter().cloned()).collect();
         let file = Word::literal(format!("{}.py", module.replace('.', "/")));
         if footprint.file_state(&footprint.classify_path(&file).path).is_sensitive() {
@@ -160,7 +166,8 @@ pub(super) fn analyse_interpreter(
             call.analyse_script_file(script, language, footprint)
         }
         _ => {
-            if !args.has(BATCH_OPTIONS) {
+            // `-i` either was reported above, or prints the configuration, as in `php -i`.
+            if !args.has(BATCH_OPTIONS) && !args.has("i") {
                 check_interactive(call, footprint);
             }
             call.analyse_stdin_as_code(language, footprint)

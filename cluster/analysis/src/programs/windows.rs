@@ -262,6 +262,9 @@ pub(super) fn analyse_cmd_or_powershell(call: &Invocation<'_>, footprint: &mut F
         }
     }
     if rest.is_empty() || matches!(rest, [word] if word.text == "-") {
+        if !call.has_argument("--version -v -Version --help -h -Help /?") {
+            super::interpreters::check_interactive(call, footprint);
+        }
         return call.analyse_stdin_as_code(if call.name == "cmd" { "sh" } else { "powershell" }, footprint);
     }
     match call.name {

@@ -13,6 +13,8 @@ use crate::text::lists::{contains_any, starts_with_any};
 use crate::{Effects, Footprint, hosts};
 
 const SSH_VALUE_OPTIONS: &str = "b c D E e F I i J L l m O o p Q R S W w P X";
+/// The options with which `ssh` only forwards ports, tests the login or queries its settings.
+const SSH_NO_SHELL_OPTIONS: &str = "G N O Q T V W f n";
 const SCP_VALUE_OPTIONS: &str = "c D F i J l o P S X";
 const RSYNC_VALUE_OPTIONS: &str = "e f B M T rsh exclude include filter exclude-from include-from files-from \
     rsync-path backup-dir suffix port timeout bwlimit log-file chmod chown max-size min-size temp-dir link-dest \
@@ -80,6 +82,9 @@ pub fn analyse_ssh(call: &Invocation<'_>, footprint: &mut Footprint) -> Flow {
         route.iter().for_each(|host| analyse_send(call.input, host.as_ref(), footprint));
     }
     let flow = if command.is_empty() {
+        if !args.has(SSH_NO_SHELL_OPTIONS) && !trailing_args.has(SSH_NO_SHELL_OPTIONS) && call.name == "ssh" {
+            crate::programs::interpreters::check_interactive(call, footprint);
+        }
         call.analyse_stdin_as_code("sh", footprint)
     } else {
         call.analyse_inline_code(&command_line(command), "sh", footprint)
