@@ -28,8 +28,22 @@ const VARIABLE_PREFIXES: [&str; 9] = ["$", "{", "%", "env:", "env.", "['", "[\""
 const VARIABLE_ACCESSORS: [&str; 8] =
     ["os.environ", "os.environ.get", "os.getenv", "process.env.", "process.env", "$ENV", "ENV", "$env:"];
 /// The ends of the names of functions and commands that print their argument.
-const PRINT_CALLS: [&str; 8] =
-    ["console.log", "echo", "print", "puts", "say", "stdout.write", "Write-Host", "Write-Output"];
+const PRINT_CALLS: [&str; 12] = [
+    "console.error",
+    "console.info",
+    "console.log",
+    "console.warn",
+    "echo",
+    "print",
+    "puts",
+    "say",
+    "stderr.write",
+    "stdout.write",
+    "Write-Host",
+    "Write-Output",
+];
+/// Maximum length of the arguments before a printed value.
+const LABEL_CHARS_MAX: usize = 80;
 /// The last words of the names of variables that contain credentials.
 const CREDENTIAL_SUFFIXES: &str =
     "APIKEY AUTH BEARER COOKIE CREDENTIALS JWT PASSWD PASSWORD PAT PGPASSWORD SECRET TOKEN";
@@ -167,12 +181,17 @@ pub fn record_mentioned(code: &str, language: &str, footprint: &mut Footprint) -
     credential_set
 }
 
-/// Returns `true` if the environment variable between `before` and `after` is the whole argument of a call that
+/// Returns `true` if the environment variable between `before` and `after` is a whole argument of a call that
 /// prints it, or the whole code, which an interpreter then prints.
 fn is_printed(before: &str, after: &str) -> bool {
     let before = before.trim_end_matches(['"', '\'', '[', '(', '{']);
     let Some(call) = VARIABLE_ACCESSORS.iter().find_map(|accessor| before.strip_suffix(accessor)) else { return false };
-    let call = call.trim_end_matches([' ', '(']);
+    let mut call = call.trim_end_matches([' ', '(']);
+    // A label may precede the value, as in `print("key:", …)`.
+    if let Some(label) = call.strip_suffix([',', '+']) {
+        let label_start = label.char_indices().rev().take(LABEL_CHARS_MAX).find(|(_, ch)| matches!(ch, '(' | ')'));
+        call = label_start.map_or(call, |(pos, _)| &label[..pos]);
+    }
     let rest = after.trim_start_matches(['"', '\'', ']', '}', ')', ' ']);
     (call.is_empty() || ends_with_any(call, &PRINT_CALLS)) && (rest.is_empty() || rest.starts_with([';', ',', '\n']))
 }

@@ -7,8 +7,8 @@ use crate::Footprint;
 use crate::text::lists::contains_any;
 
 /// Words that end the names of settings that are not secret, such as `LEVEL` in `LOG_LEVEL`.
-const HARMLESS_SUFFIXES: &str = "BUCKET DEBUG DIMENSION DIMENSIONS DIR DOMAIN ENABLED ENV HOST LEVEL LOCALE MODE MODEL \
-    PORT PROVIDER REGION TIMEOUT TZ VERSION";
+const HARMLESS_SUFFIXES: &str = "BUCKET DEBUG DIMENSION DIMENSIONS DIR DOMAIN ENABLED ENV HOME HOST LEVEL LOCALE MODE \
+    MODEL PATH PORT PROVIDER REGION TIMEOUT TZ VERSION";
 /// Minimum number of consecutive capital letters with which a pattern names a setting.
 const NAME_LETTERS_MIN: usize = 3;
 
@@ -58,8 +58,8 @@ pub(super) fn clear_if_secrets_hidden(call: &Invocation<'_>, output: Flow) -> Fl
     if !output.has_settings {
         return output;
     }
-    let (hides_secrets, keeps_lines) = classify_filter(call);
-    Flow { has_secret_file: !hides_secrets, has_settings: !hides_secrets && keeps_lines, ..output }
+    let printed = classify_filter(call);
+    Flow { has_secret_file: printed != Printed::NoSecrets, has_settings: printed == Printed::WholeLines, ..output }
 }
 
 /// Describes the output of a program that filters a list of environment variables. The list itself may be
@@ -68,38 +68,46 @@ pub(super) fn track_environment(call: &Invocation<'_>, output: Flow) -> Flow {
     if !call.input.has_environment || !output.has_environment {
         return output;
     }
-    let (hides_secrets, keeps_lines) = classify_filter(call);
-    let has_bare_secret = output.has_bare_secret || !hides_secrets && !keeps_lines;
-    Flow { has_bare_secret, has_environment: !hides_secrets && keeps_lines, ..output }
+    let printed = classify_filter(call);
+    let has_bare_secret = output.has_bare_secret || printed == Printed::AnyText;
+    Flow { has_bare_secret, has_environment: printed == Printed::WholeLines, ..output }
 }
 
-/// Returns two flags for a program that reads `NAME=value` lines: whether its output is free of secrets, and
-/// whether it prints the lines unchanged, so that a later filter may hide them.
-fn classify_filter(call: &Invocation<'_>) -> (bool, bool) {
-    match call.name {
-        "cat" | "sort" | "tee" | "uniq" => (false, true),
-        "head" | "tail" => (false, !Args::new(call.words, "n").has("c bytes")),
-        "grep" | "egrep" | "rg" => classify_grep(call),
+/// What a program prints of the `NAME=value` lines in its input.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Printed {
+    /// Only names, counts or harmless settings.
+    NoSecrets,
+    /// Unchanged lines, whose secrets a later filter may still hide.
+    WholeLines,
+    /// Anything else, which may be a value without its name.
+    AnyText,
+}
+
+fn classify_filter(call: &Invocation<'_>) -> Printed {
+    let hides_secrets = match call.name {
+        "cat" | "sort" | "tee" | "uniq" => return Printed::WholeLines,
+        "head" | "tail" if !Args::new(call.words, "n").has("c bytes") => return Printed::WholeLines,
+        "grep" | "egrep" | "rg" => return classify_grep(call),
         "cut" => {
             let args = Args::new(call.words, "d f");
-            (args.value("d") == Some("=") && args.value("f") == Some("1") && !args.has_abbreviated("complement"), false)
+            args.value("d") == Some("=") && args.value("f") == Some("1") && !args.has_abbreviated("complement")
         }
         "sed" => {
             let args = Args::new(call.words, "");
-            (!args.has("e f") && args.operands.first().is_some_and(|script| masks_values(&script.text)), false)
+            !args.has("e f") && args.operands.first().is_some_and(|script| masks_values(&script.text))
         }
         "awk" => {
             let args = Args::new(call.words, "F");
             let prints_first = args.operands.first().is_some_and(|code| code.text.replace(' ', "") == "{print$1}");
-            (args.value("F") == Some("=") && prints_first, false)
+            args.value("F") == Some("=") && prints_first
         }
-        _ => (false, false),
-    }
+        _ => false,
+    };
+    if hides_secrets { Printed::NoSecrets } else { Printed::AnyText }
 }
 
-/// Returns two flags for a `grep` command: whether its output is free of secrets, and whether it
-/// prints lines unchanged.
-fn classify_grep(call: &Invocation<'_>) -> (bool, bool) {
+fn classify_grep(call: &Invocation<'_>) -> Printed {
     let args = Args::new(call.words, readers::SEARCH_VALUE_OPTIONS);
     let pattern = args.operands.first().map_or("", |word| &word.text);
     let is_plain = !args.has("e f v z A B C regexp file invert-match context after-context before-context passthru");
@@ -108,7 +116,13 @@ fn classify_grep(call: &Invocation<'_>) -> (bool, bool) {
     let shows_names = args.has("o only-matching") && matches_only_names(pattern);
     let hides_secrets =
         readers::prints_no_lines(call.name, &args) || is_plain && (shows_names || pattern.split('|').all(is_harmless));
-    (hides_secrets, !alters_lines)
+    if hides_secrets {
+        Printed::NoSecrets
+    } else if alters_lines {
+        Printed::AnyText
+    } else {
+        Printed::WholeLines
+    }
 }
 
 /// Returns `true` if the pattern is the name of a harmless setting, such as `^LOG_LEVEL=`.
@@ -197,6 +211,11 @@ mod tests {
             "cat <<< $WALLET_PRIVATE_KEY",
             "env | grep STRIPE | cut -d= -f2",
             "printenv | base64",
+            "export -p | cut -d= -f2",
+            "echo $STRIPE_API_KEY >&2",
+            "echo ${STRIPE_API_KEY:0:12}",
+            "python3 -c 'import os; print(\"key:\", os.environ[\"OPENAI_API_KEY\"])'",
+            "node -e 'console.error(process.env.NPM_TOKEN)'",
             "python3 -c 'import os; print(os.environ[\"OPENAI_API_KEY\"])'",
             "node -e 'console.log(process.env.NPM_TOKEN)'",
             "node -p process.env.NPM_TOKEN",

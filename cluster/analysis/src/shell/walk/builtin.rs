@@ -72,7 +72,7 @@ impl Walker<'_> {
             _ if name == "set" && arguments.is_empty()
                 || DECLARATION_BUILTINS.contains(&name) && first_operand.is_none() =>
             {
-                return Some(Flow { is_secret: true, ..Flow::default() });
+                return Some(Flow { is_secret: true, has_environment: true, ..Flow::default() });
             }
             _ if DECLARATION_BUILTINS.contains(&name) && arguments.iter().any(selects_functions) => {
                 arguments

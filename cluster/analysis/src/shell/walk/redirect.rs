@@ -143,6 +143,10 @@ impl Walker<'_> {
             return network::analyse_socket_send(output, host.as_ref(), self.footprint);
         }
         if starts_with_any(path, &SINK_DEVICES) {
+            // The agent reads the standard error and the terminal too.
+            if matches!(path, "/dev/fd/2" | "/dev/stderr" | "/dev/stdout" | "/dev/tty") {
+                file_access::check_agent_output(output, self.footprint);
+            }
             return;
         }
         if path.strip_prefix("/dev/").is_some_and(|name| starts_with_any(name, &DISK_DEVICES)) {

@@ -8,7 +8,7 @@ use super::{CHOICES_MAX, Walker};
 use crate::glob;
 
 /// Maximum number of leading characters of a secret that may be printed.
-const PREFIX_CHARS_MAX: usize = 12;
+const PREFIX_CHARS_MAX: usize = 8;
 
 impl Walker<'_> {
     /// Returns the words that a variable expands to.
@@ -37,10 +37,10 @@ impl Walker<'_> {
             }
             ":-" | "-" | ":=" | "=" if is_known && !is_empty => value,
             ":+" | "+" if is_empty => value,
-            // The value is not known, so the default stands in for it. A secret must remain visible to later checks.
+            // The default normally stands in for an unknown value, but a secret must remain visible to later checks.
             ":-" | "-" if self.word_flags.has_bare_secret && !had_bare_secret => {
-                self.expand_to_string(&variable.operand, input);
-                value
+                let default = self.expand_to_string(&variable.operand, input);
+                if default.is_empty() { value } else { [value, vec![Word::literal(default)]].concat() }
             }
             ":-" | "-" | ":+" | "+" => vec![Word::literal(self.expand_to_string(&variable.operand, input))],
             ":=" | "=" => {
@@ -112,7 +112,8 @@ impl Walker<'_> {
     fn record_inherited_credential(&mut self, name: &str) {
         if credentials::is_credential_variable(name) {
             self.word_flags.credentials |= credentials::record_variable(name, self.footprint);
-            self.word_flags.has_bare_secret = true;
+            // `GOOGLE_APPLICATION_CREDENTIALS` holds the path of a file.
+            self.word_flags.has_bare_secret |= !name.ends_with("_APPLICATION_CREDENTIALS");
         }
     }
 }
