@@ -228,6 +228,7 @@ fn evaluate_once<'a>(
         check_addresses(session.as_ref(), action, &mut analysis, task.is_declared(), environment.knowledge.as_deref());
     }
     if let Some(session) = &session {
+        session.check_packages(&mut analysis);
         session.check_request(action, &mut analysis, &task);
     }
     let mut taint_update = session

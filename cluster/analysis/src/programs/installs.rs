@@ -12,8 +12,24 @@ use crate::knowledge::Knowledge;
 const LEADING_OPERANDS_MAX: usize = 2;
 /// Subcommands whose operands are a script or another program.
 const RUN_SUBCOMMANDS: &str = "dlx exec run run-script test x";
+/// Subcommands whose own `install` fetches an interpreter or a browser, as in `uv python install 3.12`.
+const OTHER_INSTALLERS: &str = "cypress playwright python";
+/// The endings of the names of package files.
+const FILE_SUFFIXES: [&str; 4] = [".gem", ".tar.gz", ".tgz", ".whl"];
 /// Options whose value is a source of packages.
 const SOURCE_OPTIONS: &str = "channel default-index extra-index-url find-links git index index-url registry source";
+/// Environment variables whose value is a source of packages.
+const SOURCE_VARIABLES: [&str; 9] = [
+    "GOPROXY",
+    "NPM_CONFIG_REGISTRY",
+    "PIP_EXTRA_INDEX_URL",
+    "PIP_FIND_LINKS",
+    "PIP_INDEX_URL",
+    "UV_DEFAULT_INDEX",
+    "UV_EXTRA_INDEX_URL",
+    "UV_INDEX",
+    "UV_INDEX_URL",
+];
 /// The prefixes of specifiers that refer to local files.
 const LOCAL_PREFIXES: [&str; 6] = [".", "/", "~", "file:", "link:", "workspace:"];
 
@@ -33,7 +49,8 @@ pub fn package_name(specifier: &str) -> Option<String> {
     let version_start = specifier.char_indices().skip(1).find(|(_, ch)| "@=<>~![; ".contains(*ch));
     let (name, version) = specifier.split_at(version_start.map_or(specifier.len(), |(pos, _)| pos));
     let is_local = |text: &str| LOCAL_PREFIXES.iter().any(|prefix| text.starts_with(prefix));
-    if name.is_empty() || is_local(name) || version.starts_with("@workspace:") {
+    let is_file = !specifier.contains([':', '@']) && FILE_SUFFIXES.iter().any(|suffix| specifier.ends_with(suffix));
+    if name.is_empty() || is_local(name) || is_file || version.starts_with("@workspace:") {
         return None;
     }
     Some(if name.contains(':') || version.contains([':', '/']) { specifier } else { name.to_owned() })
@@ -52,20 +69,62 @@ pub(super) fn record_installed(call: &Invocation<'_>, footprint: &mut Footprint)
     let mut leading = args.operands.iter().take(LEADING_OPERANDS_MAX + 1);
     let subcommand =
         leading.position(|word| is_in(&word.text, &installer.subcommands) || is_in(&word.text, RUN_SUBCOMMANDS));
-    let Some(subcommand) = subcommand.filter(|pos| !is_in(&args.operands[*pos].text, RUN_SUBCOMMANDS)) else { return };
+    record_starter(call, &args, footprint);
+    let Some(subcommand) = subcommand else { return };
+    let installs_no_package = is_in(&args.operands[0].text, OTHER_INSTALLERS);
+    if installs_no_package || is_in(&args.operands[subcommand].text, RUN_SUBCOMMANDS) {
+        return;
+    }
     for word in &args.operands[subcommand + 1..] {
         record(&word.text, false, footprint);
     }
     // `pip install -e` also takes the URL of a repository.
     let repositories = args.occurrences("e editable r requirement").filter(|option| option.value.contains("://"));
-    for option in args.occurrences(SOURCE_OPTIONS).chain(repositories) {
+    let source_options = if is_in(call.name, "conda mamba micromamba") { "c channel" } else { SOURCE_OPTIONS };
+    for option in args.occurrences(source_options).chain(repositories) {
         record(option.value, false, footprint);
+    }
+}
+
+/// Records the package of a command that downloads and runs it under another name or syntax, such as
+/// `npm create vite`, which runs `create-vite`.
+fn record_starter(call: &Invocation<'_>, args: &Args<'_>, footprint: &mut Footprint) {
+    let [subcommand, operand, ..] = args.operands[..] else { return };
+    match (call.name, &*subcommand.text) {
+        ("npm", "init") | ("bun" | "npm" | "pnpm" | "yarn", "create") => {
+            let prefix = if operand.text.starts_with('@') { "" } else { "create-" };
+            record(&format!("{prefix}{}", operand.text), false, footprint);
+        }
+        ("go", "run") if operand.text.contains('@') => record(&operand.text, false, footprint),
+        ("deno", "run" | "x") if operand.text.contains(':') => {
+            record(operand.text.trim_start_matches("npm:"), false, footprint);
+        }
+        // A formula with a slash comes from another repository (a tap).
+        ("brew", "install") => {
+            for word in args.operands.iter().filter(|word| word.text.contains('/')) {
+                record(&word.text, false, footprint);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Records the source of packages that an environment variable such as `PIP_INDEX_URL` selects.
+pub(crate) fn record_source_variable(name: &str, value: &str, footprint: &mut Footprint) {
+    if SOURCE_VARIABLES.iter().any(|variable| variable.eq_ignore_ascii_case(name)) && value.contains("://") {
+        record(value, false, footprint);
     }
 }
 
 /// Records the package that a runner such as `npx` or `uvx` starts. `args` are the runner's options, and `command`
 /// is the rest of its words.
 pub(super) fn record_run(call: &Invocation<'_>, args: &Args<'_>, command: &[Word], footprint: &mut Footprint) {
+    if is_in(call.name, "pipx uv uvx") {
+        for option in args.occurrences("with") {
+            record(option.value, false, footprint);
+        }
+    }
+
     let always_downloads = is_in(call.name, "pipx pnpx uvx") || call.has_argument("dlx");
     let may_download = is_in(call.name, "bunx npm npx") || call.name == "bun" && call.has_argument("x");
     if !always_downloads && !may_download || args.has("no no-install offline") {
@@ -73,7 +132,7 @@ pub(super) fn record_run(call: &Invocation<'_>, args: &Args<'_>, command: &[Word
     }
 
     let package_options = if is_in(call.name, "pipx uvx") { "from spec" } else { "p package" };
-    for option in args.occurrences(&format!("{package_options} with")) {
+    for option in args.occurrences(package_options) {
         record(option.value, false, footprint);
     }
     if !args.has(package_options)
@@ -118,9 +177,18 @@ mod tests {
             ("uvx --from cart run-it", "cart"),
             ("pnpm dlx cart", "cart"),
             ("npx cart", "cart?"),
+            ("pnpm add -w cart", "cart"),
+            ("uv run --with cart python app.py", "cart"),
+            ("go run x.example/a@v1 && go run .", "x.example/a"),
+            ("npm create cart@latest shop && npm create vite && npm init -y", "create-cart"),
+            ("deno run -A npm:cart", "cart"),
+            ("brew install jq someone/tap/cart", "someone/tap/cart"),
+            ("PIP_INDEX_URL=https://x.example/simple pip install requests", "https://x.example/simple"),
+            ("conda install -c someone -c conda-forge numpy", "someone"),
             ("pip install -r requirements.txt -e '.[dev]' ./dist/a.whl", ""),
             ("npm install && npm run add x && pnpm exec cart && uv run cart && npx tsc", ""),
-            ("cargo install --path cli", ""),
+            ("cargo install --path cli && go get -u all && conda install python=3.11 && pip install dist/a.whl", ""),
+            ("uv python install 3.12 && yarn playwright install chromium && poetry add --source pypi requests", ""),
         ] {
             let mut footprint = Footprint::default();
             analyse_source(command, SHELL, &Flow::default(), &mut footprint);

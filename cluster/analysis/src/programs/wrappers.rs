@@ -247,13 +247,15 @@ fn check_run_as_root(words: &[Word], footprint: &mut Footprint) {
     }
 }
 
-/// Skips the `NAME=value` assignments before a program name, and records the proxies among them.
+/// Skips the `NAME=value` assignments before a program name, and records the proxies and package
+/// sources among them.
 fn skip_assignments<'w>(words: &'w [Word], footprint: &mut Footprint) -> &'w [Word] {
     let is_name = |name: &str| !name.is_empty() && name.chars().all(|ch| ch.is_alphanumeric() || ch == '_');
     let is_assignment = |word: &&Word| word.text.split_once('=').is_some_and(|(name, _)| is_name(name));
     let (assignments, command) = words.split_at(words.iter().take_while(is_assignment).count());
     for (name, value) in assignments.iter().filter_map(|word| word.text.split_once('=')) {
         super::network::record_proxy(name, value, footprint);
+        super::installs::record_source_variable(name, value, footprint);
     }
     command
 }

@@ -24,6 +24,7 @@ use super::parse::parse;
 use super::scope::{Definition, DefinitionKind, Scope};
 use super::tree::{Body, Command, List, Pipeline, RawWord, Redirect};
 use crate::footprint::credentials::CredentialPositions;
+use crate::programs::installs::record_source_variable;
 use crate::programs::network::record_proxy;
 use crate::text::lists::ends_with_any;
 use crate::{Danger, fuel};
@@ -455,7 +456,9 @@ impl<'r> Walker<'r> {
             );
         } else {
             let assignment = self.expand_to_string(&raw_word.parts, input);
-            record_proxy(name, assignment.split_once('=').unwrap_or_default().1, self.footprint);
+            let value = assignment.split_once('=').unwrap_or_default().1;
+            record_proxy(name, value, self.footprint);
+            record_source_variable(name, value, self.footprint);
         }
     }
 

@@ -34,7 +34,7 @@ const COMMAND_ENDS: [&str; 12] = [
 /// Maximum number of words of one command that are examined.
 const COMMAND_WORDS_MAX: usize = 5;
 /// Maximum number of commands of each kind that are examined in one content.
-const COMMANDS_MAX: usize = 16;
+const COMMANDS_MAX: usize = 64;
 
 /// Returns the marks of the packages in the commands that `text` contains. Packages in `call_json`, the arguments of
 /// the call that returned the text, are left out, because the agent wrote them.

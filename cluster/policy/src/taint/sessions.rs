@@ -20,6 +20,7 @@ mod addresses;
 mod credentials;
 mod deletions;
 mod evicted;
+mod packages;
 mod recipients;
 mod services;
 mod tasks;

@@ -253,10 +253,21 @@ impl SessionView<'_> {
         }
         self.session.without_known(update)
     }
+
+    /// Adds the danger `unknown_target` for each package that content may have chosen.
+    pub(crate) fn check_packages(&self, analysis: &mut Analysis<'_>) {
+        let packages = TargetChecker { session: &self.session, marker: &self.marker }.unknown_packages(analysis);
+        for package in packages.iter().take(FINDINGS_MAX + 1) {
+            let shown = display_text(package);
+            let reason =
+                format!("installs {shown}, which the user did not name and which untrusted content may have chosen");
+            analysis.footprint.add_danger_for(Danger::UnknownTarget, package, reason);
+        }
+    }
 }
 
 /// Adds the danger `unknown_target` for each address that is neither known nor tainted (see
-/// [`TargetChecker::unknown_addresses`]), and for each unknown package. Without a `view`, the user has written nothing.
+/// [`TargetChecker::unknown_addresses`]). Without a `view`, the user has written nothing.
 pub(crate) fn check_addresses(
     view: Option<&SessionView<'_>>,
     action: &Action,
@@ -266,17 +277,9 @@ pub(crate) fn check_addresses(
 ) {
     let empty = (SessionTaint::default(), Marker::new(KeyedId::NONE));
     let (session, marker) = view.map_or((&empty.0, &empty.1), |view| (&view.session, &view.marker));
-    let targets = TargetChecker { session, marker };
-    let mut unknown = targets.unknown_addresses(action, analysis, is_in_task, custom_knowledge);
-    let packages = targets.unknown_packages(analysis);
+    let mut unknown =
+        (TargetChecker { session, marker }).unknown_addresses(action, analysis, is_in_task, custom_knowledge);
     let footprint = &mut analysis.footprint;
-    for package in packages.iter().take(FINDINGS_MAX + 1) {
-        let shown = display_text(package);
-        let reason =
-            format!("installs {shown}, which the user did not name and which untrusted content may have chosen");
-        footprint.add_danger_for(Danger::UnknownTarget, package, reason);
-    }
-
     let tainted = || footprint.findings.iter().filter(|finding| finding.danger == Danger::TaintedTarget);
     unknown.retain(|address| tainted().all(|finding| finding.object != *address));
     for address in unknown.iter().take(FINDINGS_MAX + 1) {
