@@ -150,7 +150,12 @@ impl<'t> Walk<'t> {
             let context = Value::parse(context_json);
             self.footprint.directory.clone_from(&directory.path);
             self.footprint.workspace =
-                choose_workspace(directory, &context, &self.footprint.home_directories).unwrap_or_default();
+                choose_workspace(Some(directory), &context, &self.footprint.home_directories).unwrap_or_default();
+        } else if context_json.contains(LOCAL_FACTS) {
+            // An MCP tool has no working directory, but the project's files must not count as temporary.
+            let context = Value::parse(context_json);
+            self.footprint.workspace =
+                choose_workspace(None, &context, &self.footprint.home_directories).unwrap_or_default();
         }
 
         if context_json.contains(LOCAL_FACTS)
@@ -525,7 +530,7 @@ fn graphql_mutations(query: &str) -> impl Iterator<Item = &str> {
 /// directories such as `/tmp` are never a workspace.
 pub fn workspace_of(action: &Action) -> Option<String> {
     choose_workspace(
-        working_directory(&action.resource_type, &action.resource_id)?,
+        Some(working_directory(&action.resource_type, &action.resource_id)?),
         &Value::parse(&action.context_json),
         &HomeDirectories::from_context(&action.context_json),
     )
@@ -537,9 +542,9 @@ pub(super) fn working_directory(resource_type: &str, resource_id: &str) -> Optio
         .then(|| PathInfo::classify(&resource_id.into()))
 }
 
-fn choose_workspace(directory: PathInfo, context: &Value<'_>, homes: &HomeDirectories) -> Option<String> {
+fn choose_workspace(directory: Option<PathInfo>, context: &Value<'_>, homes: &HomeDirectories) -> Option<String> {
     let root = context.get("workspace").and_then(Value::as_text).map(|root| PathInfo::classify(&root.into()));
-    root.into_iter().chain([directory]).find(|path_info| is_workspace(path_info, homes)).map(|root| root.path)
+    root.into_iter().chain(directory).find(|path_info| is_workspace(path_info, homes)).map(|root| root.path)
 }
 
 /// Returns `true` if a directory is a plausible workspace, that is, a project directory. System

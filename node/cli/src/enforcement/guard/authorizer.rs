@@ -149,7 +149,7 @@ impl Authorizer {
             None => Arc::new(client),
         };
         let task = args.task_tools.as_deref().map(|list| TaskScope::parse(list, &args.server_name())).transpose()?;
-        let local_files = args.upstream.is_none().then(LocalFiles::new);
+        let local_files = LocalFiles::for_server(&args.command);
         Ok(Self {
             nodes,
             task,

@@ -322,8 +322,7 @@ impl Exchange {
         let InFlightRequest { method, action, call, .. } = self.take_request(id);
         let action = self.assign_caller(action);
         if let Some(local_files) = &self.authorizer.local_files {
-            let is_tool_error = || serde_json::from_str::<Value>(outcome).is_ok_and(|result| result["isError"] == true);
-            local_files.record_result(&action, || field == "error" || is_tool_error()).await;
+            local_files.record_result(&action, field, outcome).await;
         }
         let inspected = if field == "error" {
             self.authorizer.inspect_output(&self.assign_caller(source_of(&action, true)), outcome).await
