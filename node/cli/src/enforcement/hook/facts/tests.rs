@@ -207,7 +207,9 @@ fn the_session_may_undo_its_own_changes_in_another_work_tree() {
 
 #[test]
 fn the_work_trees_of_every_reached_path_are_reported() {
-    let project = Fixture::new("mkdir -p a/.git a/src a/nested/.git group/b/.git c");
+    let project = Fixture::new(
+        "mkdir -p a/.git a/src a/nested/.git group/b/.git c/.git; touch a/.git/HEAD a/nested/.git/HEAD group/b/.git/HEAD",
+    );
     let workspace = project.workspace.display().to_string();
     for (command, expected) in [
         ("touch c/x", &[][..]),

@@ -131,6 +131,9 @@ pub(super) fn innermost(path: &Path) -> Option<PathBuf> {
     resolve_links(path).ancestors().find(|ancestor| is_root(ancestor)).map(Path::to_owned)
 }
 
+/// Returns `true` if the directory has a `.git` entry other than an empty directory, which Codex's
+/// sandbox leaves behind in `/tmp`.
 fn is_root(directory: &Path) -> bool {
-    directory.join(".git").symlink_metadata().is_ok()
+    let git = directory.join(".git");
+    git.symlink_metadata().is_ok() && !git.read_dir().is_ok_and(|mut entries| entries.next().is_none())
 }
