@@ -70,8 +70,13 @@ impl LaptopNode {
             create_node(layout)?;
             eprint_line(&format!("the node's data and keys are in {}", directory.display()));
         }
+        let has_new_config = enable_tls(layout)?;
         let runner = Runner::for_layout(layout);
-        if is_upgrade || !runner.is_current(&layout.binary) || check_readiness(&connect(layout)?).await.is_err() {
+        if is_upgrade
+            || has_new_config
+            || !runner.is_current(&layout.binary)
+            || check_readiness(&connect(layout)?).await.is_err()
+        {
             runner.restart(|| reassign_ports_if_taken(layout))?;
         }
 
@@ -221,6 +226,14 @@ fn configured_ports(layout: &Layout) -> anyhow::Result<Ports> {
     Ports::from_config(&read_text(&path)?).with_context(|| format!("reading the node's ports from {}", path.display()))
 }
 
+/// Replaces the node's configuration file, and keeps its owner.
+fn replace_config(path: &Path, config: &str) -> anyhow::Result<()> {
+    let owner = std::fs::metadata(path)?;
+    replace_durably(path, config.as_bytes(), 0o600)
+        .and_then(|()| lchown(path, Some(owner.uid()), Some(owner.gid())))
+        .with_context(|| format!("writing {}", path.display()))
+}
+
 /// Assigns other ports to the stopped node if one of its ports is in use.
 fn reassign_ports_if_taken(layout: &Layout) -> anyhow::Result<()> {
     let old = configured_ports(layout)?;
@@ -234,11 +247,7 @@ fn reassign_ports_if_taken(layout: &Layout) -> anyhow::Result<()> {
 
     let new = Ports::find_free(layout)?;
     let path = layout.node.join(NODE_CONFIG_FILE);
-    let owner = std::fs::metadata(&path)?;
-    let written = replace_durably(&path, old.replace_in_config(&read_text(&path)?, new).as_bytes(), 0o600);
-    written
-        .and_then(|()| lchown(&path, Some(owner.uid()), Some(owner.gid())))
-        .with_context(|| format!("writing {}", path.display()))?;
+    replace_config(&path, &old.replace_in_config(&read_text(&path)?, new))?;
     eprint_line(&format!("another program uses a port of the node, so the node has moved to {}", new.endpoint()));
     Ok(())
 }
@@ -275,14 +284,36 @@ fn remove_expiry(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Rewrites a configuration to use `ports` and TLS, with a separate port for the console. It also sets `listener.developer_token`
-/// to `token`, the admin token. The holder of a developer token may approve or deny actions under
-/// any approver name. The node accepts clock jumps of up to [`SLEEP_S_MAX`] without confirmation,
-/// and keeps one replica, so that its status does not ask for more nodes.
+/// Turns TLS on in the node's configuration if it is off, because clients accept no other node.
+/// Returns `true` if the file has changed.
+fn enable_tls(layout: &Layout) -> anyhow::Result<bool> {
+    let path = layout.node.join(NODE_CONFIG_FILE);
+    let config = read_text(&path)?;
+    let with_tls = with_tls(&config);
+    if with_tls == config {
+        return Ok(false);
+    }
+    replace_config(&path, &with_tls)?;
+    Ok(true)
+}
+
+/// Returns `config` with TLS on the HTTP port, and with a plaintext port for the console.
+fn with_tls(config: &str) -> String {
+    let config = config.replace("\nhttp = false\n", "\nhttp = true\n");
+    if config.contains("\nconsole = \"") {
+        return config;
+    }
+    config.replace("[listen]\n", "[listen]\nconsole = \"127.0.0.1:0\"\n")
+}
+
+/// Rewrites a configuration to use `ports` and TLS, with a separate port for the console. It also
+/// sets `listener.developer_token` to `token`, the admin token. The holder of a developer token may
+/// approve or deny actions under any approver name. The node accepts clock jumps of up to
+/// [`SLEEP_S_MAX`] without confirmation, and keeps one replica, so that its status does not ask for
+/// more nodes.
 fn adapt_config(config: &str, token: &str, ports: Ports) -> anyhow::Result<String> {
     let config = config.replace("[listener]\n", &format!("[listener]\ndeveloper_token = \"{token}\"\n"));
-    let config = config.replace("\nhttp = false\n", "\nhttp = true\n");
-    let config = config.replace("[listen]\n", "[listen]\nconsole = \"127.0.0.1:0\"\n");
+    let config = with_tls(&config);
     let config = config.replace("[cluster]\n", &format!("[cluster]\nclock_jump_max_s = {SLEEP_S_MAX}\n"));
     let config = config.replace("\nreplicas = 3\n", "\nreplicas = 1\n");
     let config = config.replace("[node]\n", &format!("[node]\nballast_bytes = {BALLAST_BYTES}\n"));
