@@ -148,7 +148,7 @@ pub async fn stored_credential(server: &str, change: Option<&str>) -> Result<Opt
 /// the first answer applies to all of them.
 fn confirm_change(change: &str) -> bool {
     static IS_CONFIRMED: OnceLock<bool> = OnceLock::new();
-    let question = format!("{change}.\nThis affects the rules that apply to your coding agents. Continue?");
+    let question = format!("{change}.\nThis can change what your coding agents may do. Continue?");
     *IS_CONFIRMED.get_or_init(|| user_presence::prompt_confirmation(&question))
 }
 
