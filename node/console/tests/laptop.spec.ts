@@ -106,6 +106,12 @@ test("a developer finds the work in one project, and whether a deletion ran", as
     await page.screenshot({ path: testInfo.outputPath("decisions.png"), fullPage: true });
   });
 
+  await test.step("a search keeps the user's answer", async () => {
+    await enter(page.getByLabel("Search", { exact: true }).and(page.locator("input")), "drafts");
+    await press(button(page, "Search"));
+    await expect(card(page, "Results, newest first").locator("tbody tr")).toHaveText([/declined.*git push/]);
+  });
+
   await test.step("a search shows who deleted a file", async () => {
     await enter(page.getByLabel("Search", { exact: true }).and(page.locator("input")), "notes.txt");
     await press(button(page, "Search"));

@@ -369,7 +369,9 @@ pub async fn run(mut args: QueryArgs, format: Format) -> anyhow::Result<()> {
         let hint = "narrow the query, or use `nethical audit export`";
         return Err(exit_error(Exit::Refused, format!("more than {ALL_ENTRIES_MAX} entries match; {hint}")));
     }
-    format.print(&page, || print(&page, args.filter))?;
+    let answers =
+        if args.filter.kind.is_none() { calls::read_answers(&pager.admin, &page.entries).await? } else { Vec::new() };
+    format.print(&page, || print(&page, &answers, args.filter))?;
     output::warn_of_lost_records(&page.lost_records);
     if page.entries.is_empty() && page.missing_partitions.is_empty() {
         pager.explain_empty().await;
@@ -377,11 +379,11 @@ pub async fn run(mut args: QueryArgs, format: Format) -> anyhow::Result<()> {
     pager.require_complete(&page).await
 }
 
-fn print(page: &EntryPage, filter: FilterArgs) -> anyhow::Result<()> {
+fn print(page: &EntryPage, answers: &[EntryView], filter: FilterArgs) -> anyhow::Result<()> {
     if filter.kind.is_some() {
         output::print_rows(&COLUMNS, entry_rows(&page.entries), "no entries")?;
     } else {
-        print_calls(&page.entries)?;
+        print_calls(&page.entries, answers)?;
     }
     if !page.provisional_entries.is_empty() {
         output::print_line("\nprovisional entries, from replicas that may lag and cannot decrypt their content:")?;
@@ -395,13 +397,13 @@ fn print(page: &EntryPage, filter: FilterArgs) -> anyhow::Result<()> {
 
 /// Prints one row per call, with its outcome next to its verdict. If all calls are of coding agents in one tenant,
 /// their project is shown instead of the tenant.
-fn print_calls(entries: &[EntryView]) -> anyhow::Result<()> {
+fn print_calls(entries: &[EntryView], answers: &[EntryView]) -> anyhow::Result<()> {
     let has_one_tenant = entries.iter().filter_map(|entry| entry.details.tenant.as_ref()).all_equal();
     let shows_project = has_one_tenant && entries.iter().any(|entry| calls::project(entry).is_some());
 
     let mut rows = Vec::new();
     let mut seen_revisions = BTreeSet::new();
-    for calls::Row { entry, outcome } in calls::combine(entries) {
+    for calls::Row { entry, outcome } in calls::combine(entries, answers) {
         for mut row in rows_of(entry, &mut seen_revisions) {
             let [_, _, tenant, _, _, _, verdict, _] = &mut row;
             if shows_project {

@@ -193,8 +193,8 @@ export function rowOf(entry: Schemas["EntryView"]): EntryRow {
 }
 
 /** Returns one row per call for `entries`, which are ordered newest first. */
-export function callRows(entries: Schemas["EntryView"][]): EntryRow[] {
-  return callsOf(entries).map(({ entry, outcome }) => ({ ...rowOf(entry), outcome }));
+export function callRows(entries: Schemas["EntryView"][], answers: Schemas["EntryView"][] = []): EntryRow[] {
+  return callsOf(entries, answers).map(({ entry, outcome }) => ({ ...rowOf(entry), outcome }));
 }
 
 /** Merges each settlement into the row of its decision, if both are in `rows`, so that a model call is one row. */

@@ -22,9 +22,10 @@ function callKey({ tenant, agent, session, name }: Action, idOrArgs: unknown): s
 
 /**
  * Combines `entries`, which are ordered newest first. The result omits results that reached the model unchanged, and
- * the reported usage of model calls if tool calls are listed.
+ * the reported usage of model calls if tool calls are listed. `answers` are further answers to approval requests,
+ * oldest first, which a filter has kept out of `entries`.
  */
-export function callsOf(entries: Entry[]): Call[] {
+export function callsOf(entries: Entry[], answers: Entry[] = []): Call[] {
   const rows: Call[] = [];
   const calls = new Map<string, Call>();
   for (const entry of [...entries].reverse()) {
@@ -48,6 +49,10 @@ export function callsOf(entries: Entry[]): Call[] {
       isCombined = !!call && (event === "confirmed" || event === "declined");
     }
     if (!isCombined) rows.push(row);
+  }
+  for (const { details } of answers) {
+    const call = calls.get(details?.decision ?? "");
+    if (call && call.outcome !== "ran" && call.outcome !== "failed") call.outcome = details?.outcome ?? undefined;
   }
   return rows.reverse().filter(({ entry }) => calls.size === 0 || !isUsage(entry));
 }

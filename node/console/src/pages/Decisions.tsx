@@ -3,7 +3,7 @@ import { Download } from "lucide-react";
 import { useState } from "react";
 import { Link, Redirect, useLocation, useSearch } from "wouter";
 import { api, ok, queries, type Schemas, useChange, useRead } from "../api/client";
-import { type EntryQuery, readCsv, useEntries, useTenants } from "../api/reads";
+import { type EntryQuery, readCsv, readEntries, useEntries, useTenants } from "../api/reads";
 import { callRows, EntryTable, KIND_OPTIONS, rowOf, SearchLink } from "../components/Entries";
 import { Input, Select, submitted, TenantField, type Values } from "../components/Form";
 import { Card, Page } from "../components/Layout";
@@ -163,10 +163,25 @@ function TenantChoice({ filter }: { filter: Params }) {
   );
 }
 
+/** Maximum number of answers that are read to show the outcomes of escalated calls. */
+const ANSWERS_MAX = 1000;
+
+/**
+ * Reads the answers to approval requests since the oldest escalated call in `records`, because a filter by tool,
+ * verdict or text does not match them. Returns none if there are too many, since a later one could replace any of them.
+ */
+function useAnswers(tenant: EntryQuery["tenant"], records: Schemas["EntryView"][]): Schemas["EntryView"][] {
+  const from = records.findLast((record) => record.decision?.verdict === "escalate")?.details?.at ?? undefined;
+  const read = () => readEntries({ tenant, kind: "approval-decided", from, order: "asc", limit: ANSWERS_MAX });
+  const page = useRead(["answers", tenant, from], read, { every: false, enabled: !!from }).data;
+  return page && !page.more ? page.entries : [];
+}
+
 function Results({ query }: { query: EntryQuery }) {
   const entries = useEntries(query);
+  const answers = useAnswers(query.tenant, entries.data?.pages.flatMap((page) => page.entries) ?? []);
   // A search for one type of record lists each of them.
-  const toRows = (records: Schemas["EntryView"][]) => (query.kind ? records.map(rowOf) : callRows(records));
+  const toRows = (records: Schemas["EntryView"][]) => (query.kind ? records.map(rowOf) : callRows(records, answers));
   return (
     <Loaded from={entries}>
       {({ pages }) => (

@@ -7,8 +7,11 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use nethical_protocol::api::EntryView;
+use nethical_protocol::api::{EntryQuery, EntryView};
 use nethical_protocol::decision::Verdict;
+
+use super::{PAGE_ENTRIES_MAX, Pager};
+use crate::connect::http::AdminClient;
 
 /// An entry that gets its own row.
 pub struct Row<'a> {
@@ -17,9 +20,30 @@ pub struct Row<'a> {
     pub outcome: Option<&'a str>,
 }
 
+/// Reads the answers to approval requests since the oldest escalated call in `entries`, oldest first. A filter by
+/// tool, verdict or text does not match them. Returns none if there are more than one page.
+pub async fn read_answers(admin: &AdminClient, entries: &[EntryView]) -> anyhow::Result<Vec<EntryView>> {
+    let is_escalated =
+        |entry: &&EntryView| entry.decision.as_ref().is_some_and(|decision| decision.verdict == Verdict::Escalate);
+    let Some(oldest) = entries.iter().filter(is_escalated).min_by_key(|entry| entry.at_ns) else {
+        return Ok(Vec::new());
+    };
+    let query = EntryQuery {
+        tenant: oldest.details.tenant.clone(),
+        kind: Some("approval-decided".to_owned()),
+        from_ns: Some(oldest.at_ns),
+        order: Some("asc".to_owned()),
+        limit: Some(PAGE_ENTRIES_MAX),
+        ..EntryQuery::default()
+    };
+    let page = Box::pin(Pager::from_query(admin.clone(), query).next()).await?;
+    // A later answer could replace any of these.
+    Ok(if page.more { Vec::new() } else { page.entries })
+}
+
 /// Returns the rows for `entries`, in the same order. It omits results that reached the model unchanged, and the
-/// reported usage of model calls if tool calls are listed.
-pub fn combine(entries: &[EntryView]) -> Vec<Row<'_>> {
+/// reported usage of model calls if tool calls are listed. `answers` is the result of [`read_answers`].
+pub fn combine<'a>(entries: &'a [EntryView], answers: &'a [EntryView]) -> Vec<Row<'a>> {
     let mut rows: Vec<Option<Row<'_>>> = entries.iter().map(|entry| Some(Row { entry, outcome: None })).collect();
     let mut oldest_first: Vec<usize> = (0..entries.len()).collect();
     oldest_first.sort_by_key(|index| (entries[*index].at_ns, entries[*index].decision_id.leaf_index));
@@ -49,7 +73,7 @@ pub fn combine(entries: &[EntryView]) -> Vec<Row<'_>> {
         };
 
         let Some(row) = call.and_then(|call| rows[call].as_mut()) else { continue };
-        if !matches!(row.outcome, Some("ran" | "failed")) {
+        if entry.kind == "decision" || !matches!(row.outcome, Some("ran" | "failed")) {
             row.outcome = outcome;
         }
         let is_unchanged_result = entry
@@ -58,6 +82,15 @@ pub fn combine(entries: &[EntryView]) -> Vec<Row<'_>> {
             .is_some_and(|decision| decision.verdict == Verdict::Allow && decision.observed.is_none());
         if is_unchanged_result || matches!(outcome, Some("confirmed" | "declined")) {
             rows[index] = None;
+        }
+    }
+
+    for answer in answers {
+        if let Some(call) = answer.details.decision.and_then(|id| calls.get(&id.to_string()))
+            && let Some(row) = &mut rows[*call]
+            && !matches!(row.outcome, Some("ran" | "failed"))
+        {
+            row.outcome = answer.details.outcome.as_deref();
         }
     }
 
