@@ -147,7 +147,8 @@ test("a model call is one row with its cost, and the default export adds up", as
   await expect(card(page, `Record ${id}`)).toContainText(/\$0\.24.*estimated.*Your price override/);
   await expect(card(page, "Action")).not.toContainText("request_checksum");
   await link(page, "draft").click();
-  await expect(tile(page, "Cost")).toHaveText("$0.2400");
+  // The session's cost includes the credit, as the export does.
+  await expect(tile(page, "Cost")).toHaveText("$0.2000");
   await page.goBack();
 
   await page.goBack();
