@@ -15,4 +15,5 @@ pub(crate) mod outages;
 pub(crate) mod profile;
 pub mod provider;
 pub mod sender;
+pub mod trust;
 pub(crate) mod user_presence;

@@ -1,17 +1,14 @@
-//! Loads certificates from PEM files and determines which certificate authorities (CAs) commands
-//! trust.
+//! Loads certificates from PEM files and from the operating system's trust store.
 
 use std::path::Path;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{anyhow, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use itertools::Itertools;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 
-use crate::connect::local;
-use crate::connect::profile::Profile;
 use crate::files::read_text;
 
 /// Parses all certificates in a PEM string, in order. Fails if the string is malformed or contains
@@ -25,7 +22,7 @@ pub fn load_certificates(pem: &str) -> anyhow::Result<Vec<CertificateDer<'static
 }
 
 /// The environment variable that contains the path of the cluster's CA certificate.
-const CA_VARIABLE: &str = "NETHICAL_CA";
+pub(super) const CA_VARIABLE: &str = "NETHICAL_CA";
 /// The path of a `nethical dev` cluster's CA certificate, relative to the directory in which the
 /// cluster was started.
 pub(super) const CA_DEFAULT: &str = "nethical-data/ca/ca.pem";
@@ -51,31 +48,6 @@ pub fn read_pem(path: &Path) -> anyhow::Result<String> {
         format!("-----BEGIN CERTIFICATE-----\n{lines}\n-----END CERTIFICATE-----\n")
     });
     Ok(blocks.collect())
-}
-
-/// Returns the CA certificates that are trusted for `endpoints`.
-///
-/// For the laptop node, only its own CA is trusted. If `$NETHICAL_CA` is set, only the certificates in
-/// that file are trusted. Otherwise, the CA of the profile is trusted for the profile's endpoints. In
-/// all other cases, the system trust store is used, plus the CA of a development cluster in the
-/// current directory.
-pub fn trusted_roots(endpoints: &[String]) -> anyhow::Result<Vec<CertificateDer<'static>>> {
-    if let [endpoint] = endpoints
-        && let Some((_, profile)) = local::laptop_at(endpoint)
-    {
-        return load_certificates(&profile.ca.unwrap_or_default()).context("reading `ca` in the profile");
-    }
-    if let Some(path) = std::env::var_os(CA_VARIABLE) {
-        return read_certificates(path.as_ref());
-    }
-    if let Some(pem) = Profile::covering(endpoints).and_then(|profile| profile.ca) {
-        return load_certificates(&pem);
-    }
-    let mut roots = system_roots();
-    if let Ok(text) = std::fs::read_to_string(CA_DEFAULT) {
-        roots.extend(load_certificates(&text)?);
-    }
-    Ok(roots)
 }
 
 /// Reads the CA certificates in a PEM file.

@@ -27,9 +27,10 @@ use nethical_protocol::api::{BodyKind, Operation, RequestParts, Route, STALE_HEA
 use nethical_protocol::control::caller::Permission;
 use nethical_protocol::error::{Class, Code, Problem};
 
-use crate::connect::certificates::{read_certificates, trusted_roots};
+use crate::connect::certificates::read_certificates;
 use crate::connect::current::{self, Source};
 use crate::connect::on_demand::REPAIR_ADVICE;
+use crate::connect::trust::trusted_roots;
 use crate::connect::{listener, local};
 use crate::output::{Exit, ExitError, eprint_line, exit_error};
 

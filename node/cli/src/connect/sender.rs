@@ -25,12 +25,13 @@ use nethical_protocol::fields::is_typo;
 use nethical_protocol::limits;
 use nethical_protocol::status::ClusterStatus;
 
-use crate::connect::certificates::{self, CA_DEFAULT, trusted_roots};
+use crate::connect::certificates::{self, CA_DEFAULT};
 use crate::connect::current::Selection;
 use crate::connect::http::AdminClient;
 use crate::connect::listener::{self, Probe};
 use crate::connect::on_demand::REPAIR_ADVICE;
 use crate::connect::profile::Profile;
+use crate::connect::trust::trusted_roots;
 use crate::connect::{local, logins};
 use crate::output::{self, Exit, eprint_line, exit_error, has_code};
 

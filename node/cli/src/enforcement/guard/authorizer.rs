@@ -35,11 +35,11 @@ use super::files::LocalFiles;
 use super::pins::{ToolPins, digest};
 use super::schemas::SchemaCollector;
 use super::task::{TaskScope, action_name};
-use crate::connect::certificates::trusted_roots;
 use crate::connect::http::AdminClient;
 use crate::connect::layout::config_directory;
 use crate::connect::local;
 use crate::connect::sender::{Decider, StartingClient};
+use crate::connect::trust::trusted_roots;
 use crate::enforcement::{approval_instructions, home_directories, is_key_or_jwt, with_instructions};
 use crate::output::{Exit, exit_error};
 
