@@ -13,7 +13,6 @@ use super::environment::{Environment, FileState};
 use super::fuel::{BYTES_PER_UNIT, FUEL_MAX, Fuel};
 use super::local::LocalState;
 use super::paths::{HOME_PARENTS, HomeDirectories, PathInfo, PathKind, RelocatedPaths, WorkTrees};
-use super::programs::installs::Package;
 use super::reach::Reach;
 use super::word::{UNKNOWN_TEXT, Word};
 use credentials::{Credential, CredentialPositions, Credentials};
@@ -64,6 +63,15 @@ pub fn display_text(text: &str) -> String {
         excerpt.push('…');
     }
     excerpt
+}
+
+/// A package that a command may download, other than one that the knowledge base lists.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Package {
+    /// The name in lower case and without a version, or the whole specifier if it selects its own source.
+    pub name: String,
+    /// Whether the command prefers a copy that the project has installed, as `npx jest` does.
+    pub may_be_installed: bool,
 }
 
 /// The effects, dangers and targets found so far in one action, together with the analyser's

@@ -50,7 +50,7 @@ use nethical_protocol::action::{Action, ActionKind};
 
 pub use effects::Effects;
 pub use environment::Environment;
-pub use footprint::Footprint;
+pub use footprint::{Footprint, Package};
 pub use memo::Memo;
 pub use nethical_protocol::danger::{self, Danger, Finding};
 pub use value::Value;

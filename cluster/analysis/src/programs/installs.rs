@@ -6,6 +6,7 @@
 use super::args::Args;
 use super::{Invocation, Word, is_in};
 use crate::Footprint;
+use crate::footprint::Package;
 use crate::knowledge::Knowledge;
 
 /// Maximum number of operands before the subcommand, such as `pip` in `uv pip install`.
@@ -32,15 +33,6 @@ const SOURCE_VARIABLES: [&str; 9] = [
 ];
 /// The prefixes of specifiers that refer to local files.
 const LOCAL_PREFIXES: [&str; 6] = [".", "/", "~", "file:", "link:", "workspace:"];
-
-/// A package that a command may download, other than one that the knowledge base lists.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Package {
-    /// The result of [`package_name`].
-    pub name: String,
-    /// Whether the command prefers a copy that the project has installed, as `npx jest` does.
-    pub may_be_installed: bool,
-}
 
 /// Returns the lower-case name in a specifier such as `black[d]==25.1` or `@acme/cli@2`, or `None` for a local
 /// path. A specifier that selects its own source, such as a URL or an alias, is returned whole.

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 
 use memchr::memmem;
 
-use nethical_analysis::Analysis;
-use nethical_analysis::programs::installs::{Package, package_name};
+use nethical_analysis::programs::installs::package_name;
+use nethical_analysis::{Analysis, Package};
 use nethical_ledger::taint::{Origin, WordHash};
 
 use super::Marker;
