@@ -573,7 +573,7 @@ fn slow_one_command_sets_up_a_node_that_the_agent_can_query_but_not_administer()
     assert_eq!(refused.status.code(), Some(3));
     assert!(advice.contains("separate terminal") && !advice.contains("API key"), "{advice}");
     push("PostToolUse");
-    assert_eq!(approvals("closed")[0]["id"], id.as_str());
+    assert_eq!(approvals("confirmed")[0]["id"], id.as_str());
     assert_eq!(push("PreToolUse"), "ask", "a forged result grants nothing");
 
     let installed = std::fs::read_to_string(user.home().join(settings)).expect("the settings");
