@@ -66,6 +66,8 @@ impl LaptopNode {
     /// Fails if no ports are free, or if the node does not become ready.
     pub async fn start(layout: &Layout, is_upgrade: bool) -> anyhow::Result<Self> {
         let directory = layout.node.clone();
+        // This creates the user of a system installation, without which its service cannot start.
+        user_id(layout)?;
         if !directory.exists() {
             create_node(layout)?;
             eprint_line(&format!("the node's data and keys are in {}", directory.display()));
