@@ -491,7 +491,12 @@ fn describe_uncountable(view: &ControlView, number: LimitNumber, fault: u64) -> 
         (Some(spec), Some(ArgumentFault::InvalidAmount)) => format!("{} must be a number such as 12.5", spec.sum),
         (Some(spec), Some(ArgumentFault::NegativeAmount)) => format!("{} must not be negative", spec.sum),
         (Some(spec), Some(ArgumentFault::OtherCurrency)) => {
-            format!("it sums {} only in {}", spec.sum, money::format_amount(&spec.unit, 0).1)
+            let currency = money::format_amount(&spec.unit, 0).1;
+            format!(
+                "it sums {} only in {currency}, but the amount, or an argument or fact with `currency` in its name, \
+                 specifies something else",
+                spec.sum
+            )
         }
         (None, _) | (_, None | Some(ArgumentFault::NotRead)) => "the limit has changed; repeat the call".to_owned(),
     };

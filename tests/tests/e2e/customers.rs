@@ -130,7 +130,10 @@ fn limits_on_arguments_are_exact_for_parallel_calls_of_many_agents() {
         (json!({ "order": "b-1", "amount": 5 }), "the number of calls for this args.order would exceed"),
         (json!({ "order": "C-1" }), "args.amount is missing"),
         (json!({ "order": "C-1", "amount": -5 }), "must not be negative"),
-        (json!({ "order": "C-1", "amount": 5, "currency": "EUR" }), "only in usd"),
+        (
+            json!({ "order": "C-1", "amount": 5, "currency": "EUR" }),
+            "only in usd, but the amount, or an argument or fact",
+        ),
         (json!({ "amount": 5 }), "one id in args.order"),
     ] {
         let decision = shop.decide(&call("eve", "refund", args));
