@@ -541,6 +541,8 @@ pub struct RetainedResultV1 {
     pub key: u64,
     /// Keyed hashes of the values of those arguments. A call that may change one of them discards the result.
     pub values: Vec<u32>,
+    /// Keyed hash of the user for whom the result was reported. `None` if the report named no user.
+    pub user: Option<u64>,
     /// The number of allowed calls whose result has not been reported.
     pub running_calls: u8,
     /// The leader's wall clock time when the result was reported, in seconds since the Unix epoch.

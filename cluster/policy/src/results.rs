@@ -12,7 +12,8 @@
 //! | A call that may change something and that names the order is allowed, or its result is reported. | None |
 //!
 //! A later call with the same `order_id` *recalls* a retained result. A result therefore does not outlast a change
-//! that overlapped its call, but it can be recalled while that change is still running.
+//! that overlapped its call, but it can be recalled while that change is still running. Users may share a
+//! session, so a result that was reported for one user is not recalled for any other.
 //!
 //! A rule treats an unavailable result as missing, and tells the model to call the tool again. Results can
 //! therefore be dropped safely at any time.
@@ -85,11 +86,15 @@ impl<'s> SessionResults<'s> {
             return String::new();
         }
         let args = Value::parse(&action.args_json);
+        let user = self.marker.user_key(&action.user);
 
         let mut fields = Vec::new();
         for (query, shapes) in &self.queries {
             let Some(values) = argument_values(&args, query.arguments.iter().map(|(_, ours)| ours)) else { continue };
             let Some(result) = self.session.result(self.key(query, shapes, &values)) else { continue };
+            if result.user.is_some() && result.user != user {
+                continue;
+            }
             if self.now_s.saturating_sub(result.reported_at_s) < query.age_max_s
                 && let Some(json) = result.ciphertext.as_deref().and_then(&mut decrypt)
             {
@@ -154,8 +159,14 @@ impl<'s> SessionResults<'s> {
                 update.outdated_results.push(key);
                 continue;
             }
-            let values = values.iter().map(|value| self.marker.value_mark(value)).collect();
-            update.results.push(RetainedResultV1 { key, values, running_calls, reported_at_s: self.now_s, ciphertext });
+            update.results.push(RetainedResultV1 {
+                key,
+                values: values.iter().map(|value| self.marker.value_mark(value)).collect(),
+                user: self.marker.user_key(&action.user),
+                running_calls,
+                reported_at_s: self.now_s,
+                ciphertext,
+            });
         }
         Ok(())
     }

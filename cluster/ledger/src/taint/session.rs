@@ -166,7 +166,7 @@ impl SessionTaint {
         let task: usize = self.task.iter().flatten().map(|name| 24 + name.len()).sum();
         let mut results = 0;
         for result in &self.results {
-            results += 64 + 4 * result.values.len() + result.ciphertext.as_ref().map_or(0, Vec::len);
+            results += 80 + 4 * result.values.len() + result.ciphertext.as_ref().map_or(0, Vec::len);
         }
         4 * words
             + 8 * filter_words

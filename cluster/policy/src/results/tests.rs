@@ -80,6 +80,30 @@ fn a_rule_reads_the_latest_result_for_the_same_argument() {
 }
 
 #[test]
+fn a_result_for_one_user_permits_nothing_for_another_in_the_same_session() {
+    for condition in [IS_PENDING, "context.succeeded.get_order"] {
+        for (looked_up_by, cancelled_by, is_allowed) in [
+            ("ann", "ann", true),
+            ("ann", "ben", false),
+            ("ann", "Ann", false),
+            ("ann", "", false),
+            // An application may only know its user once a tool has identified them.
+            ("", "ann", true),
+            ("", "", true),
+        ] {
+            let mut shop = Shop::requiring(condition);
+            let found = Action { user: looked_up_by.into(), ..order("A", "pending") };
+            shop.step(&Action { user: looked_up_by.into(), ..reported_call(&found) }).step(&found);
+
+            let cancel =
+                Action { user: cancelled_by.into(), ..action(ActionKind::ToolCall, "cancel", r#"{"order": "A"}"#) };
+            let verdict = shop.session.evaluate(&shop.detectors, &shop.bundle, &cancel).evaluation.verdict.0;
+            assert_eq!(verdict == Verdict::Allow, is_allowed, "{condition}: {looked_up_by:?}, then {cancelled_by:?}");
+        }
+    }
+}
+
+#[test]
 fn a_change_discards_the_results_for_its_arguments() {
     let mut shop = Shop::requiring(IS_PENDING);
     shop.report(&order("A", "pending")).report(&order("B", "pending")).report(&order("C", "pending"));

@@ -113,9 +113,17 @@ impl Marker {
         self.mark(&format!("\0allowed {tool}"))
     }
 
-    /// Returns the mark that records that an allowed call to `tool` returned a result.
-    pub(super) fn succeeded_mark(&self, tool: &str) -> WordHash {
-        self.mark(&format!("\0succeeded {tool}"))
+    /// Returns the mark that records that an allowed call to `tool` returned a result for `user`, which may be empty.
+    pub(super) fn succeeded_mark(&self, tool: &str, user: &str) -> WordHash {
+        self.mark(&format!("\0succeeded {} {user}{tool}", user.len()))
+    }
+
+    /// Returns the keyed hash of a user's id as it was spelled, or `None` if the id is empty.
+    pub(crate) fn user_key(&self, user: &str) -> Option<u64> {
+        if user.is_empty() {
+            return None;
+        }
+        Some(self.hash_path(&format!("\0user {user}")))
     }
 
     /// Returns the key of a retained result. It is longer than a mark, because a collision would show a rule the

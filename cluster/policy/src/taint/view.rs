@@ -100,7 +100,12 @@ impl SessionView<'_> {
             .filter(|tool| session.has_called(marker.mark(&names::canonical(tool))))
             .cloned()
             .collect();
-        let has_succeeded = |tool: &&String| session.has_called(marker.succeeded_mark(&names::with_server(tool)));
+        // Users may share a session. A success counts for its own user, or for all of them if it named none.
+        let has_succeeded = |tool: &&String| {
+            let tool = names::with_server(tool);
+            session.has_called(marker.succeeded_mark(&tool, &action.user))
+                || session.has_called(marker.succeeded_mark(&tool, ""))
+        };
         let succeeded = queried_tools.succeeded.iter().filter(has_succeeded).cloned().collect();
         analysis.history_matches = QueriedTools { recipients_from, called, succeeded };
         self.results_json.clone_into(&mut analysis.results_json);
@@ -168,7 +173,7 @@ impl SessionView<'_> {
             if action.kind != ActionKind::Observation {
                 update.allowed_call = Some(allowed_mark);
             } else if self.session.has_called(allowed_mark) && is_successful_result(action, analysis) {
-                update.tools.push(self.marker.succeeded_mark(&queried));
+                update.tools.push(self.marker.succeeded_mark(&queried, &action.user));
             }
         }
     }

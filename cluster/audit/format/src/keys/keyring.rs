@@ -10,7 +10,7 @@
 //!
 //! ```text
 //! 0   magic     8   "NTHLKEYS"
-//! 8   version   2   9
+//! 8   version   2   [`VERSION`]
 //! 10  nonce     12  random, new for each write
 //! 22  length    4   length of the encrypted part
 //! 26  encrypted     CBOR of [`Keyring`]; AES-256-GCM with the operator's key; associated data = bytes 0..26
@@ -28,7 +28,7 @@ use crate::reader::Reader;
 pub const MAGIC: [u8; 8] = *b"NTHLKEYS";
 /// Version of the file format. A cluster's data and backups cannot be used without its keyring, so
 /// rejecting a version also rejects them.
-pub const VERSION: u16 = 10;
+pub const VERSION: u16 = 11;
 /// Id of the key that a cluster starts with.
 pub const FIRST_KEY_ID: u32 = 1;
 /// Maximum length of a cluster name in bytes.
@@ -204,7 +204,7 @@ mod tests {
             assert_eq!(Keyring::decode_encrypted(&KEK, &bytes), Ok(keyring));
         }
         let bytes = keyring().encode_encrypted(&KEK, [5; 12]);
-        assert_eq!(hex::encode(&bytes[..22]), "4e54484c4b4559530a00050505050505050505050505");
+        assert_eq!(hex::encode(&bytes[..22]), "4e54484c4b4559530b00050505050505050505050505");
     }
 
     #[test]
