@@ -1,4 +1,4 @@
-"""Compares Nethical with etcd, and prints the results of every round as JSON.
+"""Compares Nethical with etcd, and prints every round and the medians as JSON, in actions per second.
 
 Each system keeps three copies of every action, and syncs two of them before it responds. The systems run
 in turn, each alone with its load generator. docs/operations/benchmarks.md describes the cases.
@@ -14,6 +14,7 @@ import os
 import pathlib
 import random
 import re
+import statistics
 import sys
 import tempfile
 from typing import NamedTuple
@@ -173,7 +174,11 @@ def main():
             with tempfile.TemporaryDirectory() as directory:
                 results[name].append(system(pathlib.Path(directory)))
             print(name, results[name][-1], file=sys.stderr)
-    print(json.dumps(results))
+
+    medians = {}
+    for name, rounds in results.items():
+        medians[name] = {case.name: statistics.median(one[case.name] for one in rounds) for case in CASES}
+    print(json.dumps({"rounds": results, "medians": medians}, indent=2))
 
 
 if __name__ == "__main__":
