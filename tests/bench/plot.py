@@ -1,4 +1,4 @@
-"""Draws the results of compare.py, and prints their medians as a Markdown table.
+"""Draws the results of compare.py as the README's chart. A bar is a median, and a tick is one round.
 
 Usage: plot.py RESULTS.json PICTURE.png
 
@@ -16,19 +16,15 @@ COLOURS = ["#1f5fa8", "#8fb8e8", "#777777"]
 
 def main():
     with open(sys.argv[1]) as file:
-        results = json.load(file)
+        results = json.load(file)["rounds"]
     cases = list(results["Nethical"][0])
-    figure, panels = plt.subplots(len(cases), 1, figsize=(8, 1.6 * len(cases)), layout="constrained")
-    print("| Case |", " | ".join(results), "|")
-    print("|---" * (len(results) + 1) + "|")
+    figure, panels = plt.subplots(len(cases), 1, figsize=(8, 1.25 * len(cases)), layout="constrained")
 
     for case, panel in zip(cases, panels):
         systems = [name for name in results if case in results[name][0]]
         rounds = [[one[case] for one in results[name]] for name in systems]
         medians = [statistics.median(values) for values in rounds]
         labels = [f"{median:,.0f}/s" for median in medians]
-        cells = dict(zip(systems, labels))
-        print(f"| {case} |", " | ".join(cells.get(name, "–") for name in results), "|")
 
         colours = dict(zip(results, COLOURS))
         panel.barh(systems, medians, color=[colours[name] for name in systems])
