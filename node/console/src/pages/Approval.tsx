@@ -57,7 +57,7 @@ export function Approval() {
         {(approval) => (
           <>
             <HarmBanner summary={approval.summary} />
-            <div className="aside">
+            <div className="aside wide">
               <div className="stack">
                 {approval.previous && <Changes previous={approval.previous} changes={approval.changes} />}
                 {approval.user_message && (
