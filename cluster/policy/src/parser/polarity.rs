@@ -4,7 +4,7 @@
 //!   allows matching actions would also allow `rm src/a /etc/b` and `rm $X`.
 //! - An [earlier result](crate::results) may be absent for many reasons. A rule that forbids an action only if
 //!   it has a result would allow the action to an agent that skips the lookup. The same holds for
-//!   `context.succeeded`.
+//!   `context.succeeded` and `context.recipients_from`.
 
 use serde_json::Value as Json;
 
@@ -44,6 +44,12 @@ pub fn check(text: &str, parsed: &ParsedPolicy) -> Vec<PolicyError> {
         if name == "succeeded" && restricts != Some(false) {
             let message = "context.succeeded is false if a result is not reported, so it must not be used to forbid";
             let help = "use context.called, which is true as soon as the agent requests the tool";
+            problems.push(parsed.problem(text, name, message.to_owned()).with_help(help));
+        }
+        if name == "recipients_from" && restricts != Some(false) {
+            let message = "context.recipients_from is false if the agent adds another recipient, \
+                so it must not be used to forbid";
+            let help = "use context.effects.tainted_target, which is true if any target came from untrusted content";
             problems.push(parsed.problem(text, name, message.to_owned()).with_help(help));
         }
         let tests_query = has_after.is_some_and(|names| names < 2);

@@ -517,10 +517,12 @@ fn a_success_on_another_server_does_not_count() {
 }
 
 #[test]
-fn a_rule_cannot_rely_on_a_success_to_forbid() {
-    let rule = r#"forbid(principal, action, resource == Tool::"refund") when { context.succeeded.voucher };"#;
-    let problems = Bundle::validate(&format!(r#"{ALLOW_ALL} @id("either") {rule}"#)).expect_err("refused");
-    assert!(problems[0].message.contains("context.succeeded"), "{problems:?}");
+fn a_rule_cannot_rely_on_a_reported_result_to_forbid() {
+    for record in ["context.succeeded", "context.recipients_from"] {
+        let rule = format!(r#"forbid(principal, action, resource == Tool::"refund") when {{ {record}.voucher }};"#);
+        let problems = Bundle::validate(&format!(r#"{ALLOW_ALL} @id("either") {rule}"#)).expect_err("refused");
+        assert!(problems[0].message.contains(record), "{problems:?}");
+    }
 }
 
 #[test]

@@ -65,7 +65,7 @@ fn lost_calls_affect_only_the_actions_whose_verdict_they_could_tighten() {
         r#"{ALLOW_ALL}
         @id("a") forbid(principal, action, resource) when {{ context.effects.sends && context.called.read_salaries }};
         @id("b") forbid(principal, action, resource == Tool::"get_balance") unless {{ context.called.verify }};
-        @id("c") forbid(principal, action, resource == Tool::"pay") when {{ context.recipients_from.web }};"#
+        @id("c") forbid(principal, action, resource == Tool::"pay") unless {{ context.recipients_from.web }};"#
     );
     let mut fixture = SessionFixture::new(&text);
     fixture.calls("verify", &json!({}));
@@ -79,8 +79,8 @@ fn lost_calls_affect_only_the_actions_whose_verdict_they_could_tighten() {
 
     let mut fixture = SessionFixture::new(&text);
     fixture.reads(json!({"payee": "acme"}));
-    assert_eq!(fixture.verdict("pay", json!({"to": "acme"})), Verdict::Block);
-    assert_eq!(fixture.evict().verdict("pay", json!({"to": "acme"})), Verdict::Escalate);
+    assert_eq!(fixture.verdict("pay", json!({"to": "acme"})), Verdict::Allow);
+    assert_eq!(fixture.evict().verdict("pay", json!({"to": "acme"})), Verdict::Block);
 }
 
 #[test]
