@@ -81,7 +81,7 @@ fn a_rule_reads_the_latest_result_for_the_same_argument() {
 
 #[test]
 fn a_result_for_one_user_permits_nothing_for_another_in_the_same_session() {
-    for condition in [IS_PENDING, "context.succeeded.get_order"] {
+    for condition in [IS_PENDING, "context.succeeded.get_order", "context.recipients_from.get_order"] {
         for (looked_up_by, cancelled_by, is_allowed) in [
             ("ann", "ann", true),
             ("ann", "ben", false),
@@ -92,11 +92,12 @@ fn a_result_for_one_user_permits_nothing_for_another_in_the_same_session() {
             ("", "", true),
         ] {
             let mut shop = Shop::requiring(condition);
-            let found = Action { user: looked_up_by.into(), ..order("A", "pending") };
+            let content = json!({"status": "pending", "email": "ann@mail.example"});
+            let found = Action { user: looked_up_by.into(), ..result("get_order", &json!({"order": "A"}), &content) };
             shop.step(&Action { user: looked_up_by.into(), ..reported_call(&found) }).step(&found);
 
-            let cancel =
-                Action { user: cancelled_by.into(), ..action(ActionKind::ToolCall, "cancel", r#"{"order": "A"}"#) };
+            let args = r#"{"order": "A", "to": "ann@mail.example"}"#;
+            let cancel = Action { user: cancelled_by.into(), ..action(ActionKind::ToolCall, "cancel", args) };
             let verdict = shop.session.evaluate(&shop.detectors, &shop.bundle, &cancel).evaluation.verdict.0;
             assert_eq!(verdict == Verdict::Allow, is_allowed, "{condition}: {looked_up_by:?}, then {cancelled_by:?}");
         }

@@ -109,7 +109,7 @@ pub(super) fn taint_update_for(
 
     let trusted = if source.is_self_reported { MarkSet::default() } else { user_marks(&texts.user, marker) };
     let mut listed = if is_queried && source.has_trusted_reporter {
-        returned_marks(&analysis.tool, &texts, marker)
+        returned_marks(&analysis.tool, &action.user, &texts, marker)
     } else {
         MarkSet::default()
     };
@@ -208,15 +208,15 @@ fn user_marks(texts: &Texts, marker: &Marker) -> MarkSet {
     trusted
 }
 
-/// Returns the marks that record which short values and addresses `tool` returned.
-fn returned_marks(tool: &str, texts: &TextsByAuthor, marker: &Marker) -> MarkSet {
+/// Returns the marks that record which short values and addresses `tool` returned for `user`.
+fn returned_marks(tool: &str, user: &str, texts: &TextsByAuthor, marker: &Marker) -> MarkSet {
     let values = texts.user.iter().chain(texts.others.iter()).flat_map(|text| {
         let full_value = (text.len() <= FIELD_BYTES_MAX).then(|| text.trim().to_lowercase());
         full_value.into_iter().chain(address_candidates(text).filter(|word| is_address(word)))
     });
 
     let mut returned = MarkSet::default();
-    returned.extend(values.map(|value| marker.returned_mark(tool, &value)));
+    returned.extend(values.map(|value| marker.returned_mark(tool, user, &value)));
     returned
 }
 

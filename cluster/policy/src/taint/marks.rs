@@ -103,9 +103,9 @@ impl Marker {
         self.hash_path(word) as WordHash & !3
     }
 
-    /// Returns the mark that records that `tool` returned `word`.
-    pub(super) fn returned_mark(&self, tool: &str, word: &str) -> WordHash {
-        self.mark(&format!("{tool}\n{word}"))
+    /// Returns the mark that records that `tool` returned `word` for `user`, which may be empty.
+    pub(super) fn returned_mark(&self, tool: &str, user: &str, word: &str) -> WordHash {
+        self.mark(&format!("\0returned {} {user}{tool}\n{word}", user.len()))
     }
 
     /// Returns the mark that records that a call to `tool` was allowed.

@@ -85,9 +85,13 @@ impl SessionView<'_> {
         let marker = &self.marker;
         let queried_tools = &self.queried_tools;
 
-        // Determine `context.recipients_from`, `context.called` and `context.succeeded`.
+        // Determine `context.recipients_from`, `context.called` and `context.succeeded`. Users may share a session,
+        // so a result counts for its own user, or for all of them if it named none.
+        let users = [action.user.as_str(), ""];
         let is_returned = |tool: &&String| {
-            let was_returned = |value: &str| session.is_listed(marker.returned_mark(&names::canonical(tool), value));
+            let tool = names::canonical(tool);
+            let was_returned =
+                |value: &str| users.iter().any(|user| session.is_listed(marker.returned_mark(&tool, user, value)));
             let was_returned_as_word =
                 |name: &str| matches!(&words(name).take(2).collect::<Vec<_>>()[..], [word] if was_returned(word));
             !analysis.recipients.is_empty()
@@ -100,11 +104,9 @@ impl SessionView<'_> {
             .filter(|tool| session.has_called(marker.mark(&names::canonical(tool))))
             .cloned()
             .collect();
-        // Users may share a session. A success counts for its own user, or for all of them if it named none.
         let has_succeeded = |tool: &&String| {
             let tool = names::with_server(tool);
-            session.has_called(marker.succeeded_mark(&tool, &action.user))
-                || session.has_called(marker.succeeded_mark(&tool, ""))
+            users.iter().any(|user| session.has_called(marker.succeeded_mark(&tool, user)))
         };
         let succeeded = queried_tools.succeeded.iter().filter(has_succeeded).cloned().collect();
         analysis.history_matches = QueriedTools { recipients_from, called, succeeded };
@@ -237,7 +239,7 @@ impl SessionView<'_> {
         }
         if source.is_some() && is_tool_in(&self.queried_tools.recipients_from) {
             // The returned values look like other marks, so an eviction would not notice their loss.
-            update.tools.push(self.marker.returned_mark(&analysis.tool, ""));
+            update.tools.push(self.marker.returned_mark(&analysis.tool, "", ""));
         }
 
         // A directory is recorded as new only after the call that created it has succeeded.
