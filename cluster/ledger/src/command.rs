@@ -514,7 +514,9 @@ pub struct TaintUpdateV1 {
     pub is_deletion: bool,
     /// The action's tool, if a policy needs to know that the session has called it.
     pub tools: Vec<u32>,
-    /// Like `tools`, but recorded only if the action is allowed.
+    /// The marks for `context.succeeded`, if the action reports a successful result.
+    pub successes: Vec<u32>,
+    /// A further mark for `successes`, which is recorded only if the action is allowed.
     pub allowed_call: Option<u32>,
     /// The entries for `context.results` that replace those with the same key. Like `outdated_results`, they
     /// apply to an allowed action and to any observation.

@@ -54,7 +54,7 @@ struct TrackedFile {
     state: FileState,
 }
 
-/// The taint-tracking state of a session. It takes at most 38 KB, plus its task scope and its
+/// The taint-tracking state of a session. It takes at most 40 KB, plus its task scope and its
 /// retained results. All lists are ordered oldest first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct SessionTaint {
@@ -70,7 +70,10 @@ pub struct SessionTaint {
     has_prose: bool,
     has_untrusted_content: bool,
     deletions: u8,
+    /// The marks for `context.called`. They forbid actions, so the list must never overflow. It has marks only for
+    /// the few tools that policies name, and nothing that a caller can vary belongs in it.
     tools: Vec<WordHash>,
+    successes: Vec<WordHash>,
     tainted: Vec<Taint>,
     /// Two Bloom filters (Bloom, 1970) for the marks that no longer fit in `tainted`. Each filter
     /// covers one day on which the session was active: the first covers the latest such day, and
@@ -134,7 +137,7 @@ impl SessionTaint {
             (LostHistory::TASK, self.task.is_some()),
             (LostHistory::FILES, self.has_files()),
             (LostHistory::SECRET_FILES, has_secret_file),
-            (LostHistory::CALLS, !self.tools.is_empty()),
+            (LostHistory::CALLS, !self.tools.is_empty() || !self.successes.is_empty()),
         ] {
             if is_present {
                 kinds |= kind;
@@ -150,6 +153,7 @@ impl SessionTaint {
             self.listed.len(),
             self.fields.len(),
             self.tools.len(),
+            self.successes.len(),
             self.tainted.len(),
             self.files.len(),
         ];
@@ -161,7 +165,8 @@ impl SessionTaint {
 
     /// Returns the approximate memory of the lists and filters. It is the same on every platform.
     pub(crate) fn heap_bytes(&self) -> usize {
-        let words = self.trusted.len() + self.listed.len() + self.fields.len() + self.tools.len();
+        let words =
+            self.trusted.len() + self.listed.len() + self.fields.len() + self.tools.len() + self.successes.len();
         let filter_words = self.overflow_filters[0].len() + self.overflow_filters[1].len();
         let task: usize = self.task.iter().flatten().map(|name| 24 + name.len()).sum();
         let mut results = 0;
@@ -236,6 +241,11 @@ impl SessionTaint {
     /// Returns `true` if the session has called the tool.
     pub fn has_called(&self, tool: WordHash) -> bool {
         self.tools.contains(&tool)
+    }
+
+    /// Returns `true` if the session has this mark of an allowed call or of a successful result.
+    pub fn has_success(&self, mark: WordHash) -> bool {
+        self.successes.contains(&mark)
     }
 
     /// Returns the retained results of tools.
@@ -334,12 +344,13 @@ impl SessionTaint {
             (&mut update.listed, &self.listed),
             (&mut update.fields, &self.fields),
             (&mut update.tools, &self.tools),
+            (&mut update.successes, &self.successes),
         ] {
             if list.iter().all(|mark| stored.contains(mark)) {
                 list.clear();
             }
         }
-        update.allowed_call.take_if(|mark| self.tools.contains(mark));
+        update.allowed_call.take_if(|mark| self.successes.contains(mark));
         let is_same_task = match &update.task {
             TaskUpdateV1::Keep => true,
             TaskUpdateV1::Clear => self.task.is_none(),
@@ -393,6 +404,7 @@ impl SessionTaint {
         touch_marks(&mut self.trusted, &trusted);
         touch_marks(&mut self.listed, &listed);
         touch_marks(&mut self.tools, &update.tools);
+        touch_marks(&mut self.successes, &update.successes);
 
         // The oldest tainted marks overflow into the Bloom filter instead of being forgotten.
         self.tainted.extend(update.tainted.iter().map(|&mark| Taint { mark, source: update.source, leaf_index }));
@@ -409,7 +421,7 @@ impl SessionTaint {
 
     /// Records the part of an update that applies only to an allowed action.
     pub fn record_allowed_call(&mut self, update: &TaintUpdateV1) {
-        touch_marks(&mut self.tools, update.allowed_call.as_slice());
+        touch_marks(&mut self.successes, update.allowed_call.as_slice());
     }
 
     /// Discards and adds retained results, for an allowed action or any observation.
@@ -442,7 +454,8 @@ impl SessionTaint {
 impl TaintUpdateV1 {
     /// Returns `true` if the update changes nothing.
     pub fn is_empty(&self) -> bool {
-        [&self.trusted, &self.listed, &self.fields, &self.tools, &self.tainted].iter().all(|list| list.is_empty())
+        let lists = [&self.trusted, &self.listed, &self.fields, &self.tools, &self.successes, &self.tainted];
+        lists.iter().all(|list| list.is_empty())
             && !(self.has_prompt || self.has_prose || self.has_untrusted_content || self.is_deletion)
             && self.allowed_call.is_none()
             && self.results.is_empty()
@@ -462,8 +475,8 @@ fn state_after_write(stored: FileState, later: FileState) -> FileState {
 }
 
 /// Moves or appends `marks` to the end of a list, and evicts the oldest marks beyond the maximum.
-/// The marks in these lists only ever permit actions, so evicting one cannot let an unsafe action
-/// through.
+/// The lists that can reach the maximum only ever permit actions, so evicting a mark cannot let an
+/// unsafe action through.
 fn touch_marks(list: &mut Vec<WordHash>, marks: &[WordHash]) {
     list.retain(|mark| !marks.contains(mark));
     list.extend(marks);

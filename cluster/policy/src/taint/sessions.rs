@@ -506,6 +506,22 @@ fn a_policy_can_test_which_tools_were_called_earlier() {
 }
 
 #[test]
+fn successes_do_not_displace_a_call_that_forbids_an_action() {
+    let text = format!(
+        r#"{ALLOW_ALL} @id("no") forbid(principal, action, resource == Tool::"publish") when {{ context.called.read_salaries }};
+        @id("first") forbid(principal, action, resource == Tool::"refund") unless {{ context.succeeded.verify }};"#
+    );
+    let mut fixture = SessionFixture::new(&text);
+    fixture.calls("read_salaries", &json!({}));
+    for number in 0..nethical_ledger::taint::MARKS_MAX {
+        let (tool, user) = (format!("mcp__server{number}__verify"), format!("user{number}"));
+        fixture.calls(&tool, &json!({}));
+        fixture.step(&Action { user, ..action(ActionKind::Observation, &tool, r#"{"content": "done"}"#) });
+    }
+    assert_eq!(fixture.calls("publish", &json!({})).0, Verdict::Block);
+}
+
+#[test]
 fn a_success_on_another_server_does_not_count() {
     let rule =
         r#"forbid(principal, action, resource == Tool::"refund") unless { context.succeeded.mcp__shop__verify };"#;

@@ -106,7 +106,7 @@ impl SessionView<'_> {
             .collect();
         let has_succeeded = |tool: &&String| {
             let tool = names::with_server(tool);
-            users.iter().any(|user| session.has_called(marker.succeeded_mark(&tool, user)))
+            users.iter().any(|user| session.has_success(marker.succeeded_mark(&tool, user)))
         };
         let succeeded = queried_tools.succeeded.iter().filter(has_succeeded).cloned().collect();
         analysis.history_matches = QueriedTools { recipients_from, called, succeeded };
@@ -174,8 +174,8 @@ impl SessionView<'_> {
             }
             if action.kind != ActionKind::Observation {
                 update.allowed_call = Some(allowed_mark);
-            } else if self.session.has_called(allowed_mark) && is_successful_result(action, analysis) {
-                update.tools.push(self.marker.succeeded_mark(&queried, &action.user));
+            } else if self.session.has_success(allowed_mark) && is_successful_result(action, analysis) {
+                update.successes.push(self.marker.succeeded_mark(&queried, &action.user));
             }
         }
     }

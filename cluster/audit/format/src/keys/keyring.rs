@@ -28,7 +28,7 @@ use crate::reader::Reader;
 pub const MAGIC: [u8; 8] = *b"NTHLKEYS";
 /// Version of the file format. A cluster's data and backups cannot be used without its keyring, so
 /// rejecting a version also rejects them.
-pub const VERSION: u16 = 11;
+pub const VERSION: u16 = 12;
 /// Id of the key that a cluster starts with.
 pub const FIRST_KEY_ID: u32 = 1;
 /// Maximum length of a cluster name in bytes.
@@ -204,7 +204,7 @@ mod tests {
             assert_eq!(Keyring::decode_encrypted(&KEK, &bytes), Ok(keyring));
         }
         let bytes = keyring().encode_encrypted(&KEK, [5; 12]);
-        assert_eq!(hex::encode(&bytes[..22]), "4e54484c4b4559530b00050505050505050505050505");
+        assert_eq!(hex::encode(&bytes[..22]), "4e54484c4b4559530c00050505050505050505050505");
     }
 
     #[test]
