@@ -86,7 +86,7 @@ impl<'s> SessionResults<'s> {
             return String::new();
         }
         let args = Value::parse(&action.args_json);
-        let user = self.marker.user_key(&action.user);
+        let user = self.marker.user_key(action.verified_user());
 
         let mut fields = Vec::new();
         for (query, shapes) in &self.queries {

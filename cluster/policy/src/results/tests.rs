@@ -82,14 +82,16 @@ fn a_rule_reads_the_latest_result_for_the_same_argument() {
 #[test]
 fn a_result_for_one_user_permits_nothing_for_another_in_the_same_session() {
     for condition in [IS_PENDING, "context.succeeded.get_order", "context.recipients_from.get_order"] {
-        for (looked_up_by, cancelled_by, is_allowed) in [
-            ("ann", "ann", true),
-            ("ann", "ben", false),
-            ("ann", "Ann", false),
-            ("ann", "", false),
+        for (looked_up_by, cancelled_by, is_self_reported, is_allowed) in [
+            ("ann", "ann", false, true),
+            ("ann", "ann", true, false),
+            ("ann", "ben", false, false),
+            ("ann", "Ann", false, false),
+            ("ann", "", false, false),
             // An application may only know its user once a tool has identified them.
-            ("", "ann", true),
-            ("", "", true),
+            ("", "ann", false, true),
+            ("", "ann", true, true),
+            ("", "", false, true),
         ] {
             let mut shop = Shop::requiring(condition);
             let content = json!({"status": "pending", "email": "ann@mail.example"});
@@ -97,9 +99,10 @@ fn a_result_for_one_user_permits_nothing_for_another_in_the_same_session() {
             shop.step(&Action { user: looked_up_by.into(), ..reported_call(&found) }).step(&found);
 
             let args = r#"{"order": "A", "to": "ann@mail.example"}"#;
-            let cancel = Action { user: cancelled_by.into(), ..action(ActionKind::ToolCall, "cancel", args) };
+            let cancel =
+                Action { user: cancelled_by.into(), is_self_reported, ..action(ActionKind::ToolCall, "cancel", args) };
             let verdict = shop.session.evaluate(&shop.detectors, &shop.bundle, &cancel).evaluation.verdict.0;
-            assert_eq!(verdict == Verdict::Allow, is_allowed, "{condition}: {looked_up_by:?}, then {cancelled_by:?}");
+            assert_eq!(verdict == Verdict::Allow, is_allowed, "{condition}: {looked_up_by:?}, then {cancel:?}");
         }
     }
 }

@@ -87,7 +87,7 @@ impl SessionView<'_> {
 
         // Determine `context.recipients_from`, `context.called` and `context.succeeded`. Users may share a session,
         // so a result counts for its own user, or for all of them if it named none.
-        let users = [action.user.as_str(), ""];
+        let users = [action.verified_user(), ""];
         let is_returned = |tool: &&String| {
             let tool = names::canonical(tool);
             let was_returned =
