@@ -80,13 +80,14 @@ impl OfflineSession {
         // Nothing is stored, so the retained results are not encrypted.
         let marker = Marker::new(KeyedId::NONE);
         let results = SessionResults::new(bundle, None, &self.session, marker, self.steps * STEP_NS / 1_000_000_000);
-        let results_json = results.recall(action, |json| Some(json.to_vec()));
+        let results_json = results.recall(action, "", |json| Some(json.to_vec()));
 
         let view = SessionView {
             session: self.session.clone(),
             marker,
             results_json: &results_json,
             queried_tools: Bundle::queried_tools([bundle]),
+            user_pseudonym: "",
             tenant_bundle: None,
             sources: &mut self.sources,
         };

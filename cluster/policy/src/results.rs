@@ -35,7 +35,7 @@ use crate::attributes::dynamic::{
     AttributeShape, DEPTH_MAX, WILDCARD, is_ambiguous, is_same_name, is_too_wide, source_name,
 };
 use crate::attributes::result_query::{ROOT, ResultQuery};
-use crate::taint::{Marker, call_arguments, for_each_text, is_successful_result};
+use crate::taint::{Marker, call_arguments, for_each_text, is_successful_result, result_owners};
 use crate::task::may_change;
 
 /// Maximum size in bytes of a string that is parsed as the JSON of a result.
@@ -81,18 +81,25 @@ impl<'s> SessionResults<'s> {
 
     /// Returns `context.results` for an action: a JSON object with one field for each query that has a result,
     /// or an empty string if none has. A result that cannot be decrypted is missing.
-    pub fn recall(&self, action: &Action, mut decrypt: impl FnMut(&[u8]) -> Option<Vec<u8>>) -> String {
+    ///
+    /// `user_pseudonym` is the pseudonym of the action's verified user, or an empty string if there is none.
+    pub fn recall(
+        &self,
+        action: &Action,
+        user_pseudonym: &str,
+        mut decrypt: impl FnMut(&[u8]) -> Option<Vec<u8>>,
+    ) -> String {
         if self.session.results().is_empty() || matches!(action.kind, ActionKind::Observation | ActionKind::ModelCall) {
             return String::new();
         }
         let args = Value::parse(&action.args_json);
-        let user = self.marker.user_key(action.verified_user());
+        let owners = result_owners(action, user_pseudonym).map(|user| self.marker.user_key(user));
 
         let mut fields = Vec::new();
         for (query, shapes) in &self.queries {
             let Some(values) = argument_values(&args, query.arguments.iter().map(|(_, ours)| ours)) else { continue };
             let Some(result) = self.session.result(self.key(query, shapes, &values)) else { continue };
-            if result.user.is_some() && result.user != user {
+            if !owners.contains(&result.user) {
                 continue;
             }
             if self.now_s.saturating_sub(result.reported_at_s) < query.age_max_s

@@ -30,5 +30,5 @@ pub use marks::Marker;
 pub(crate) use placeholders::call_arguments;
 pub(crate) use source::is_successful_result;
 pub use source::{Source, classifier_score};
-pub(crate) use view::check_addresses;
 pub use view::{SessionView, SourceNames};
+pub(crate) use view::{check_addresses, result_owners};

@@ -558,6 +558,41 @@ fn an_erased_action_cannot_be_approved_even_after_its_denial_is_withdrawn() {
 }
 
 #[test]
+fn a_reported_outcome_permits_actions_only_for_its_user() {
+    let shop = Shop::new(Cluster::start_one_node());
+    let gateway = shop.key("app --role gateway");
+    let mut sessions = 0..;
+    for condition in
+        ["context.succeeded.get_payee", "context.recipients_from.get_payee", "context.results has get_payee"]
+    {
+        shop.activate(&format!(
+            r#"@id("known") forbid(principal, action, resource == Tool::"pay") unless {{ {condition} }};"#
+        ));
+        // The card number is redacted in the call's record.
+        for (looked_up_by, paid_by, is_blocked) in [
+            (Some("ann"), "ann", false),
+            (Some("ann"), "ben", true),
+            (Some("4532015112830366"), "4532015112830366", false),
+            (Some("4532015112830366"), "4111111111111111", true),
+        ] {
+            let session = format!("shared {:?}", sessions.next());
+            let decide = |user: Option<&str>, tool: &str, args: Value| {
+                let mut action = call("", tool, args);
+                action["session"] = json!(session);
+                action["context"] = json!({ "user": user });
+                shop.post(&gateway, "/v1/decisions", &action)
+            };
+            let look_up = decide(looked_up_by, "get_payee", json!({}));
+            let path = format!("/v1/decisions/{}/outcome", look_up["decision_id"].as_str().expect("an id"));
+            shop.post(&gateway, &path, &json!({ "content": { "payee": "acme" } }));
+
+            let pay = decide(Some(paid_by), "pay", json!({ "to": "acme" }));
+            assert_eq!(pay["verdict"] == "block", is_blocked, "{condition}, {looked_up_by:?}, {paid_by}: {pay}");
+        }
+    }
+}
+
+#[test]
 fn a_reported_outcome_taints_the_user_of_its_call() {
     let shop = Shop::new(Cluster::start_one_node());
     let gateway = shop.key("app --role gateway");

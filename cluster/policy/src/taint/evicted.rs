@@ -84,12 +84,13 @@ impl SessionView<'_> {
 
     /// Returns this view with another state of the session.
     pub(crate) fn with_session(&mut self, session: Arc<SessionTaint>) -> SessionView<'_> {
-        let Self { marker, results_json, tenant_bundle, .. } = *self;
+        let Self { marker, results_json, user_pseudonym, tenant_bundle, .. } = *self;
         SessionView {
             session,
             marker,
             queried_tools: self.queried_tools.clone(),
             results_json,
+            user_pseudonym,
             tenant_bundle,
             sources: self.sources,
         }

@@ -50,10 +50,20 @@ pub struct SessionView<'s> {
     /// The earlier results that the active bundles read for this action, from
     /// [`SessionResults::recall`](crate::results::SessionResults::recall).
     pub results_json: &'s str,
+    /// The pseudonym of the action's verified user, or an empty string if there is none.
+    pub user_pseudonym: &'s str,
     /// The tenant's own bundle, if it has one.
     pub tenant_bundle: Option<&'s Bundle>,
     /// The source names that the actor keeps in memory.
     pub sources: &'s mut SourceNames,
+}
+
+/// Returns the users whose results count for an action, because several users may share a session.
+///
+/// A result that names no user counts for everyone. A result names its user by a pseudonym if it is
+/// reported as the outcome of a decision in whose record the user's id is redacted.
+pub(crate) fn result_owners<'a>(action: &'a Action, user_pseudonym: &'a str) -> [&'a str; 3] {
+    [action.verified_user(), user_pseudonym, ""]
 }
 
 /// The files that a session has written, as seen by the analysis of one action.
@@ -85,9 +95,8 @@ impl SessionView<'_> {
         let marker = &self.marker;
         let queried_tools = &self.queried_tools;
 
-        // Determine `context.recipients_from`, `context.called` and `context.succeeded`. Users may share a session,
-        // so a result counts for its own user, or for all of them if it named none.
-        let users = [action.verified_user(), ""];
+        // Determine `context.recipients_from`, `context.called` and `context.succeeded`.
+        let users = result_owners(action, self.user_pseudonym);
         let is_returned = |tool: &&String| {
             let tool = names::canonical(tool);
             let was_returned =

@@ -170,15 +170,21 @@ impl CommandBuilder {
         let person_id = person.as_ref().map(|name| {
             super::pseudonym::decode(tenant, name).unwrap_or_else(|| self.keyed_id(tenant, "person", name))
         });
+        let user_pseudonym = if action.verified_user().is_empty() {
+            String::new()
+        } else {
+            super::pseudonym::encode(tenant, subject.user)
+        };
         let results = SessionResults::new(&bundles.cluster, tenant_bundle, &session_state, marker, now_ns / SECOND_NS);
         // If the keys are not ready, a result counts as missing. Encrypting the body then fails as well.
-        let results_json =
-            results.recall(action, |bytes| self.encryptor.decrypt(leader_state, &actor, person_id, bytes));
+        let results_json = results
+            .recall(action, &user_pseudonym, |bytes| self.encryptor.decrypt(leader_state, &actor, person_id, bytes));
         let session = SessionView {
             session: session_state.clone(),
             marker,
             queried_tools,
             results_json: &results_json,
+            user_pseudonym: &user_pseudonym,
             tenant_bundle,
             sources: &mut self.sources,
         };

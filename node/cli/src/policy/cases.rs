@@ -275,6 +275,7 @@ fn run_case(detectors: &Detectors, bundle: &Bundle, case: &PreparedCase) -> Opti
         marker: Marker::new(KeyedId::NONE),
         queried_tools: Bundle::queried_tools([bundle]),
         results_json: &case.results_json,
+        user_pseudonym: "",
         tenant_bundle: None,
         sources: &mut SourceNames::default(),
     };
