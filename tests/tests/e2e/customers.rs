@@ -574,6 +574,7 @@ fn a_reported_outcome_permits_actions_only_for_its_user() {
             (Some("ann"), "ben", true),
             (Some("4532015112830366"), "4532015112830366", false),
             (Some("4532015112830366"), "4111111111111111", true),
+            (None, "ann", false),
         ] {
             let session = format!("shared {:?}", sessions.next());
             let decide = |user: Option<&str>, tool: &str, args: Value| {

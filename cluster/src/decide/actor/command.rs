@@ -177,8 +177,11 @@ impl CommandBuilder {
         };
         let results = SessionResults::new(&bundles.cluster, tenant_bundle, &session_state, marker, now_ns / SECOND_NS);
         // If the keys are not ready, a result counts as missing. Encrypting the body then fails as well.
-        let results_json = results
-            .recall(action, &user_pseudonym, |bytes| self.encryptor.decrypt(leader_state, &actor, person_id, bytes));
+        let results_json = results.recall(action, &user_pseudonym, |bytes| {
+            // A result that is about no person was encrypted without a person's key.
+            let mut decrypt = |person| self.encryptor.decrypt(leader_state, &actor, person, bytes);
+            decrypt(person_id).or_else(|| decrypt(None))
+        });
         let session = SessionView {
             session: session_state.clone(),
             marker,
