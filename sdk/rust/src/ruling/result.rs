@@ -21,12 +21,22 @@ pub const CALL_BYTES_MAX: usize = 32 * 1024;
 /// Returns an action that describes the source of a call's result, for use with
 /// [`observation`](super::observation::observation).
 ///
-/// The returned action's context contains `failed`, and the call's arguments as `call.args`. The
-/// call's costs and approval are not copied, because they apply only to the call itself.
+/// The returned action's context contains `failed`, the call's arguments as `call.args`, and its
+/// `user` and `data_subject`. The call's costs and approval are not copied, because they apply only
+/// to the call itself.
 pub fn source_of(call: &Action, failed: bool) -> Action {
-    let with_args = format!(r#"{{"call":{{"args":{}}},"failed":{failed}}}"#, call.args_json);
+    let mut fields = format!(r#""failed":{failed}"#);
+    if let Ok(mut context) = JsonFields::parse("context", &call.context_json) {
+        for name in ["user", "data_subject"] {
+            if let Some(value) = context.take(name) {
+                fields += &format!(r#","{name}":{value}"#);
+            }
+        }
+    }
+
+    let with_args = format!(r#"{{"call":{{"args":{}}},{fields}}}"#, call.args_json);
     let fits = call.args_json.len() <= CALL_BYTES_MAX && check_object("context", &with_args).is_ok();
-    let context_json = if fits { with_args } else { format!(r#"{{"failed":{failed}}}"#) };
+    let context_json = if fits { with_args } else { format!("{{{fields}}}") };
     Action { context_json, cost: Vec::new(), approval: String::new(), ..call.clone() }
 }
 
@@ -109,6 +119,17 @@ mod tests {
     use nethical_protocol::action::Cost;
 
     use super::*;
+
+    #[test]
+    fn a_source_is_about_the_same_person_as_its_call() {
+        let context = json!({"user": {"id": "ann"}, "data_subject": "p1", "facts": {"owner": "ann"}});
+        for args in [json!({}), json!({ "text": "x".repeat(CALL_BYTES_MAX) })] {
+            let call = Action { args_json: args.to_string(), context_json: context.to_string(), ..Action::default() };
+            let source: Value = serde_json::from_str(&source_of(&call, false).context_json).expect("JSON");
+            assert_eq!([&source["user"], &source["data_subject"]], [&context["user"], &context["data_subject"]]);
+            assert!(source["facts"].is_null());
+        }
+    }
 
     #[test]
     fn a_source_describes_its_call_and_is_not_charged_again() {
