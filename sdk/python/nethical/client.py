@@ -307,7 +307,8 @@ class Nethical:
     def _observed(self, source: str, content: Any, session: str | None, more: Mapping[str, Any]) -> Decision:
         self._check_scope(session)
         about = ({"tenant": self.tenant} if self.tenant else {}) | {
-            "agent_id": self.name(), "source": source, "session": session or self._session(current()) or "", **more,
+            "agent_id": current().agent or self.name(), "source": source,
+            "session": session or self._session(current()) or "", **more,
         }  # fmt: skip
         request = about | {"request_id": new_id(), "content": plain(content, "content")}
         return self._decided("/v1/observations", self._scoped(current(), request))

@@ -42,6 +42,9 @@ class Scope:
     listed: Task = ()
     #: The framework's name for the acting agent. Adapters set it.
     sub_agent: str | None = None
+    #: The agent and the data subject of the tool call whose result is being inspected.
+    agent: str | None = None
+    data_subject: str | None = None
     #: True if a model or tool, not the user, writes the input of runs that start in this scope.
     delegated: bool = False
     #: True if calls need a decision even if their client fails open.
@@ -90,6 +93,12 @@ class Scope:
             return self
         return replace(self, user=user, session=None, facts=None, identifying_facts=None)
 
+    def for_result(self, request: Mapping[str, Any]) -> Scope:
+        """Return the scope of a call's result or error, with its request's agent, session, user and data subject."""
+        context = request.get("context") or {}
+        scope = replace(self, agent=request.get("agent_id"), session=request.get("session"))
+        return replace(scope, user=context.get("user"), data_subject=context.get("data_subject"))
+
     def added_to(self, request: dict[str, Any]) -> dict[str, Any]:
         """Add the scope to a request's context. Its own values take precedence, but can only narrow the task."""
         context = dict(request.get("context") or {})
@@ -109,6 +118,8 @@ class Scope:
             context["user"] = {**attributes, **own}
         if self.sub_agent:
             context.setdefault("sub_agent", self.sub_agent)
+        if self.data_subject:
+            context.setdefault("data_subject", self.data_subject)
         return request | {"context": context} if context else request
 
 

@@ -47,9 +47,13 @@ def governed(
                     result = await function(*call.bound_with(permit).args, **call.bound.kwargs)
                 except Exception as error:
                     if observe:
-                        await client.aio.check_error(own_name, error, session, args=permit.args)
+                        with entered(current().for_result(permit.decision.request)):
+                            await client.aio.check_error(own_name, error, session, args=permit.args)
                     raise
-            return await client.aio.filter_result(own_name, result, session, args=permit.args) if observe else result
+            if not observe:
+                return result
+            with entered(current().for_result(permit.decision.request)):
+                return await client.aio.filter_result(own_name, result, session, args=permit.args)
 
     else:
 
@@ -61,9 +65,13 @@ def governed(
                     result = function(*call.bound_with(permit).args, **call.bound.kwargs)
                 except Exception as error:
                     if observe:
-                        client.check_error(own_name, error, session, args=permit.args)
+                        with entered(current().for_result(permit.decision.request)):
+                            client.check_error(own_name, error, session, args=permit.args)
                     raise
-            return client.filter_result(own_name, result, session, args=permit.args) if observe else result
+            if not observe:
+                return result
+            with entered(current().for_result(permit.decision.request)):
+                return client.filter_result(own_name, result, session, args=permit.args)
 
     setattr(wrapper, NAME_ATTRIBUTE, own_name)
     client.guarded_tools.add([own_name])
@@ -207,10 +215,10 @@ class GeneratorCall:
     def _filter(self, item: Any) -> Any:
         if not self._observe or item is None:
             return item
-        with entered(self._caller_scope):
+        with entered(self._caller_scope.for_result(self._permit.decision.request)):
             return self._client.filter_result(self._name, item, self._session, args=self._permit.args)
 
     def _check_error(self, error: Exception) -> None:
         if self._observe:
-            with entered(self._caller_scope):
+            with entered(self._caller_scope.for_result(self._permit.decision.request)):
                 self._client.check_error(self._name, error, self._session, args=self._permit.args)

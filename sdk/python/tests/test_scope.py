@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
@@ -150,3 +152,58 @@ def test_identifying_facts_apply_only_to_the_facts_that_they_describe() -> None:
             pass
     identities = [request["context"].get("call_identity") for request in node.requests]
     assert identities == [{"facts": ["order"], "args": ["cents"]}, {"facts": ["order"]}, {"facts": []}] + [None] * 4
+
+
+@pytest.mark.parametrize("fails", [False, True])
+@pytest.mark.parametrize("kind", ["sync", "async", "generator", "async generator"])
+@pytest.mark.parametrize(
+    ("scope", "context", "expected"),
+    [
+        (None, {"user": "ann"}, ("ann", None, "default")),
+        ({"user": "mia", "session": "s"}, {"user": "ann"}, ("ann", None, None)),
+        ({"user": "mia", "session": "s"}, {"user": {"role": "clerk"}}, ({"id": "mia", "role": "clerk"}, None, "s")),
+        ({"user": "mia", "session": "s"}, {"data_subject": "p1"}, ("mia", "p1", "s")),
+    ],
+)
+def test_a_result_or_error_has_the_user_data_subject_and_session_of_its_call(
+    scope: dict[str, Any] | None, context: dict[str, Any], expected: tuple[Any, ...], kind: str, fails: bool
+) -> None:
+    def look() -> str:
+        if fails:
+            raise LookupError("no such order")
+        return "done"
+
+    async def alook() -> str:
+        return look()
+
+    def stream() -> Iterator[str]:
+        yield look()
+
+    async def astream() -> AsyncIterator[str]:
+        yield look()
+
+    async def collect(items: AsyncIterator[str]) -> list[str]:
+        return [item async for item in items]
+
+    function, finish = {
+        "sync": (look, str),
+        "async": (alook, asyncio.run),
+        "generator": (stream, list),
+        "async generator": (astream, lambda items: asyncio.run(collect(items))),
+    }[kind]
+    with FakeNode(allows) as node:
+        guard = node.guard(session="default")
+        tool = guard.tool(observe=True, context=context)(function)
+        with guard.scope(**scope) if scope else nullcontext(), pytest.raises(LookupError) if fails else nullcontext():
+            finish(tool())
+    sent = [
+        (request["context"].get("user"), request["context"].get("data_subject"), request.get("session") or None)
+        for request in node.requests
+    ]
+    assert sent == [expected] * 2
+
+
+def test_a_result_belongs_to_the_agent_of_its_call() -> None:
+    with FakeNode(allows) as node:
+        node.guard().tool(name="look", observe=True, agent="billing")(lambda: "done")()
+    assert [request["agent_id"] for request in node.requests] == ["billing"] * 2

@@ -22,7 +22,16 @@ import {
   resultContext,
 } from "./request.js";
 import { withTtl, type Call, type Options } from "./request.js";
-import { childScope, currentScope, failingClosed, inScope, nested, withScope, type Scope } from "./scope.js";
+import {
+  childScope,
+  currentScope,
+  failingClosed,
+  inScope,
+  nested,
+  resultScope,
+  withScope,
+  type Scope,
+} from "./scope.js";
 import { GuardedTools, toolNames } from "./task.js";
 
 declare const process: { env: Record<string, string | undefined> };
@@ -350,17 +359,19 @@ export class Nethical {
       const scope = currentScope();
       const decision = await this.start(name, args, options);
       const allowed = await this.#allowedArgs(args, decision);
+      const observed = resultScope(decision.request);
+      const { session } = options;
       const call: RunningCall = {
         attempt: async <T>(step: () => T | Promise<T>): Promise<T> => {
           try {
             return await inScope({ ...scope, isNested: true }, async () => step());
           } catch (error) {
-            if (observe) await inScope(scope, () => this.checkError(name, error, options.session, { args: allowed }));
+            if (observe) await inScope(observed, () => this.checkError(name, error, session, { args: allowed }));
             throw error;
           }
         },
         filter: async (value) =>
-          observe ? inScope(scope, () => this.filterResult(name, value, options.session, { args: allowed })) : value,
+          observe ? inScope(observed, () => this.filterResult(name, value, session, { args: allowed })) : value,
         finish: () => this.finish(decision, {}),
       };
 
@@ -396,7 +407,7 @@ export class Nethical {
     how: { origin: string | undefined; session: string | undefined; canReplace: boolean; context?: Json },
   ): Promise<unknown> {
     const { origin = "external", session, canReplace, context } = how;
-    const about = { tenant: this.#tenant, agent_id: this.name(), source, from: origin };
+    const about = { tenant: this.#tenant, agent_id: currentScope().agent ?? this.name(), source, from: origin };
     const sent = plain(content, "content") ?? "";
     const request = { ...about, session, context, request_id: newId(), content: sent };
     const decision = checked(await this.#decided("/v1/observations", await this.#scoped(request)));

@@ -44,6 +44,9 @@ export interface ActiveScope extends Scope {
   isOpen?: boolean;
   /** The framework's name for the agent that is acting. */
   subAgent?: string | undefined;
+  /** The agent and the data subject of the tool call whose result is being inspected. */
+  agent?: string | undefined;
+  dataSubject?: string | undefined;
   /** The framework's id for the enclosing conversation, and the id of its user. */
   conversation?: { id: string | undefined; user: string | undefined };
   /** True inside a tool or a guardrail, where the input of an agent does not come from the user. */
@@ -138,6 +141,13 @@ function inheritedBy(id: string | undefined): ActiveScope {
   return { ...scope, user: id, session: undefined, facts: undefined, identifyingFacts: undefined };
 }
 
+/** Returns the scope of a call's result or error, with its request's agent, session, user and data subject. */
+export function resultScope(request: Json): ActiveScope {
+  const { user, data_subject: dataSubject } = isObject(request.context) ? request.context : {};
+  const { agent_id: agent, session } = request;
+  return { ...inheritedBy(userId(user)), agent, session, user, dataSubject } as ActiveScope;
+}
+
 export function userId(user: unknown): string | undefined {
   const id = isObject(user) ? user.id : user;
   return typeof id === "string" ? id : undefined;
@@ -156,6 +166,7 @@ export async function withScope(request: Json, defaultSession: string | undefine
   const identity = request.kind && scope.identifyingFacts ? { facts: scope.identifyingFacts } : undefined;
   const context = {
     sub_agent: scope.subAgent,
+    data_subject: scope.dataSubject,
     ...given,
     user: merged(isObject(given.user) && typeof scope.user === "string" ? { id: scope.user } : scope.user, given.user),
     facts: merged(await factsFor(request, scope), given.facts),

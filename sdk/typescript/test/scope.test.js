@@ -100,3 +100,29 @@ test("identifying facts apply only to the facts that they describe", async (t) =
     [{ facts: ["order"], args: ["cents"] }, { facts: ["order"] }, { facts: [] }, ...Array(4).fill(undefined)],
   );
 });
+
+for (const [name, scope, context, expected] of [
+  ["a user outside any scope", undefined, { user: "ann" }, ["ann", undefined, "default", undefined]],
+  ["a user in another user's scope", MIA, { user: "ann" }, ["ann", undefined, undefined, undefined]],
+  ["a user's role", MIA, { user: { role: "clerk" } }, [{ id: "mia", role: "clerk" }, undefined, "s", MIA.facts]],
+  ["a data subject", MIA, { data_subject: "p1" }, ["mia", "p1", "s", MIA.facts]],
+]) {
+  test(`a result or error has the user, data subject and session of a call that names ${name}`, async (t) => {
+    const node = await fakeNode(t, allows);
+    const guard = node.guard({ session: "default" });
+    const code = ({ fails }) => (fails ? Promise.reject(new Error("no such order")) : "done");
+    const look = guard.tool("look", code, { observe: true, context });
+    const call = (args) => (scope ? guard.scope(scope, () => look(args)) : look(args));
+    await call({ fails: false });
+    await assert.rejects(call({ fails: true }), /no such order/);
+    const sent = node.requests.map(({ context: c, session }) => [c.user, c.data_subject, session, c.facts]);
+    assert.deepEqual(sent, Array(4).fill(expected));
+  });
+}
+
+test("a result belongs to the agent of its call", async (t) => {
+  const node = await fakeNode(t, allows);
+  await node.guard().tool("look", () => "done", { observe: true, agent: "billing" })({});
+  const agents = node.requests.map((request) => request.agent_id);
+  assert.deepEqual(agents, ["billing", "billing"]);
+});
