@@ -91,7 +91,7 @@ tables! {
     /// A table of a partition that grows with traffic.
     enum Table;
 
-    /// The histories of sessions. A short conversation takes about 1 KB, and the longest 38 KB plus its
+    /// The histories of sessions. A short conversation takes about 1 KB, and the longest 40 KB plus its
     /// task scope.
     Sessions = "sessions" {
         capacity: 128 * MIB,
