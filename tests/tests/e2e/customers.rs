@@ -559,9 +559,10 @@ fn an_erased_action_cannot_be_approved_even_after_its_denial_is_withdrawn() {
 
 #[test]
 fn a_reported_outcome_permits_actions_only_for_its_user() {
-    let shop = Shop::new(Cluster::start_one_node());
+    let shop = Shop::new(Cluster::start_nodes(1, &["--region=lab", "--set=home.storage_redaction=standard"]));
     let gateway = shop.key("app --role gateway");
     let mut sessions = 0..;
+    let mut wrong = Vec::new();
     for condition in
         ["context.succeeded.get_payee", "context.recipients_from.get_payee", "context.results has get_payee"]
     {
@@ -588,14 +589,17 @@ fn a_reported_outcome_permits_actions_only_for_its_user() {
             shop.post(&gateway, &path, &json!({ "content": { "payee": "acme" } }));
 
             let pay = decide(Some(paid_by), "pay", json!({ "to": "acme" }));
-            assert_eq!(pay["verdict"] == "block", is_blocked, "{condition}, {looked_up_by:?}, {paid_by}: {pay}");
+            if pay["verdict"] != if is_blocked { "block" } else { "allow" } {
+                wrong.push(format!("{condition}, {looked_up_by:?}, then {paid_by}: {pay}"));
+            }
         }
     }
+    assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
 #[test]
 fn a_reported_outcome_taints_the_user_of_its_call() {
-    let shop = Shop::new(Cluster::start_one_node());
+    let shop = Shop::new(Cluster::start_nodes(1, &["--region=lab", "--set=home.storage_redaction=standard"]));
     let gateway = shop.key("app --role gateway");
     let agent = shop.key("bot --role agent --agent support");
     // The card number is redacted in the call's record.
