@@ -14,12 +14,13 @@ use nethical_ledger::command::{CommandV1, HeaderV1};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::sometimes;
-use nethical_raft::group::{Group, Leadership};
+use nethical_raft::group::{Group, Leadership, ProposeError};
 
 use crate::decide::LeaderContext;
 use crate::decide::actor::leader_state::LeaderState;
 use crate::decide::apply::PartitionMachine;
 use crate::decide::propose::Proposal;
+use crate::runtime::problem::proposal_error;
 
 /// Delay between attempts to begin a leadership term.
 const BEGIN_RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -242,12 +243,9 @@ impl PartitionReplica {
         }
 
         match timeout(&*self.context.env.clock, max_wait, rx).await {
-            Some(Ok(Ok(applied))) => Ok(applied),
-            Some(Ok(Err(nethical_raft::group::ProposeError::NotLeader))) => {
-                Err(Problem::new(Code::NotLeader, "the partition's leader has changed; try again"))
-            }
-            Some(Ok(Err(nethical_raft::group::ProposeError::Refused(problem)))) => Err(problem),
-            _ => {
+            Some(Ok(result)) => result.map_err(|error| proposal_error(self.group.id(), error)),
+            Some(Err(_)) => Err(proposal_error(self.group.id(), ProposeError::Unknown)),
+            None => {
                 let detail = "timed out waiting for the partition to commit the request; it may still take effect";
                 Err(Problem::new(Code::OutcomeUnknown, detail))
             }

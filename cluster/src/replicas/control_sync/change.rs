@@ -26,6 +26,7 @@ use nethical_protocol::probe;
 use nethical_protocol::settings::retention::{LegalHoldSpec, LegalScope};
 use nethical_protocol::sometimes;
 use nethical_protocol::topology::{Change, Topology};
+use nethical_raft::group::ProposeError;
 
 use crate::control::state::compile_cache::BundleOwner;
 use crate::control::state::deleted_tenants::TenantDeletedV1;
@@ -47,6 +48,7 @@ use crate::replicas::leaders::{
 };
 use crate::runtime::cbor::encoded_bytes;
 use crate::runtime::message::Message;
+use crate::runtime::problem::proposal_error;
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT, RpcRequest};
 
 /// Maximum time for which the control group's leader waits for all partitions to apply a change, before it
@@ -106,7 +108,8 @@ fn change_timestamp(
 }
 
 /// Proposes a change to the control group, which this node must lead. Waits until the change is
-/// acknowledged or `ACK_TIMEOUT` has elapsed.
+/// acknowledged or `ACK_TIMEOUT` has elapsed. Returns `not-leader` if the change was not appended to
+/// the log, for example because leadership is being transferred.
 pub(crate) async fn propose_as_leader(
     client: &Arc<ControlClient>,
     control: &ControlReplica,
@@ -116,16 +119,15 @@ pub(crate) async fn propose_as_leader(
     let now_ns = change_timestamp(client, control, &command)?;
     let ack_scope = command.properties().ack_scope;
     let entry = ControlEntryV1::Change(ChangeV1 { now_ns, author: author.clone(), command });
-    let outcome_unknown = || {
-        Problem::new(
-            Code::OutcomeUnknown,
-            "timed out waiting for the control group to commit the \
-        configuration change; it may still take effect",
-        )
+    let failed = |error| proposal_error(GroupId::CONTROL, error);
+    let reply = control.group.propose(control.encode(&entry, &client.topology)).await.map_err(failed)?;
+    let Some(reply) = timeout(&*client.env.clock, CALL_TIMEOUT, reply).await else {
+        let detail =
+            "timed out waiting for the control group to commit the configuration change; it may still take effect";
+        return Err(Problem::new(Code::OutcomeUnknown, detail));
     };
-    let reply = control.group.propose(control.encode(&entry, &client.topology)).await.map_err(|_| outcome_unknown())?;
-    let Some(Ok(reply)) = timeout(&*client.env.clock, CALL_TIMEOUT, reply).await else { return Err(outcome_unknown()) };
-    match reply.get::<ChangeResult>().as_deref().ok_or_else(outcome_unknown)? {
+    let result = reply.and_then(|reply| reply.get::<ChangeResult>().ok_or(ProposeError::Unknown)).map_err(failed)?;
+    match &*result {
         ChangeResult::Refused(problem) => Err(problem.clone()),
         ChangeResult::Applied(revision) => Ok(await_acknowledgement(client, control, *revision, ack_scope).await),
         // This may be the retry of a pending change, so it waits for confirmations too.
