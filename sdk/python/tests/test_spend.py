@@ -130,8 +130,14 @@ def test_failed_calls_are_free_and_interrupted_calls_are_estimated(node: FakeNod
 
 
 def test_a_stream_that_is_never_read_is_settled_when_it_is_collected(node: FakeNode, models: FakeModels) -> None:
-    node.guard().wrap(plain("OpenAI", models)).chat.completions.create(**asking("STALL", stream=True))
-    gc.collect()
+    completions = node.guard().wrap(plain("OpenAI", models)).chat.completions
+    # A collection pauses the fake node too. Scanning all imported frameworks can take so long that the client retries.
+    gc.freeze()
+    try:
+        completions.create(**asking("STALL", stream=True))
+        gc.collect()
+    finally:
+        gc.unfreeze()
     for thread in threading.enumerate():
         if thread.name == "nethical-settle":
             thread.join()
