@@ -44,17 +44,36 @@ pub fn looks_like_command(text: &str) -> bool {
 
 /// Parses the start of `text` as a shell script and returns `true` if its first command runs a
 /// known program.
+///
+/// In `rm -rf $(helper)`, the program that runs first is not the one that is written first. The
+/// result is `true` if either of them is known.
 fn begins_with_program(text: &str) -> bool {
     let end = text.char_indices().nth(SAMPLE_CHARS).map_or(text.len(), |(pos, _)| pos);
+    let sample = &text[..end];
+    let leading_text = find_substitution_or_input(sample).map_or("", |pos| &sample[..pos]);
+    let is_separator = |ch: char| ch.is_whitespace() || ";&|(\"'".contains(ch);
+
     let mut is_first_known = None;
+    let mut is_leading_known = None;
     let mut run = |words: &[Word], _: &Flow, _: usize, _: &mut Footprint| {
-        let name = programs::file_name(&words[0].text);
-        is_first_known.get_or_insert(!words[0].text.contains("://") && known_programs::is_command(name, &words[1..]));
+        let program = &*words[0].text;
+        let is_known =
+            !program.contains("://") && known_programs::is_command(programs::file_name(program), &words[1..]);
+        is_first_known.get_or_insert(is_known);
+        if is_leading_known.is_none() && leading_text.split(is_separator).any(|word| word == program) {
+            is_leading_known = Some(is_known);
+        }
         Flow::default()
     };
     let mut footprint = Footprint::with_fuel(Fuel::for_sample(end));
-    Walker::new(&mut run, 0, &mut footprint).walk_script(&text[..end], &Flow::default());
+    Walker::new(&mut run, 0, &mut footprint).walk_script(sample, &Flow::default());
     // If the fuel runs out before the first program is found, treat the string as a command.
     // Parsing ordinary prose would not use that much fuel.
-    is_first_known.unwrap_or_else(|| !footprint.check_fuel())
+    is_leading_known == Some(true) || is_first_known.unwrap_or_else(|| !footprint.check_fuel())
+}
+
+/// Returns the position of the first substitution or input redirection in `text`, ignoring quotes. A
+/// shell evaluates these before it runs the command that contains them.
+pub fn find_substitution_or_input(text: &str) -> Option<usize> {
+    ["<", "`", "$(", ">("].iter().filter_map(|operator| text.find(operator)).min()
 }

@@ -308,6 +308,9 @@ fn commands_are_analysed_wherever_a_tool_runs_them() {
 fn a_tool_may_be_a_program_itself() {
     for (name, args) in [
         ("kubectl", r#"{"command": "delete namespace shop"}"#),
+        ("kubectl", r#"{"command": "delete namespace $(helper)"}"#),
+        ("kubectl", r#"{"command": "$(echo delete) namespace shop"}"#),
+        ("docker", r#"{"command": "$(which rm) -rf /srv"}"#),
         ("git", r#"{"args": ["push", "--force", "origin", "main"]}"#),
         ("aws", r#"{"command": "aws s3 rb s3://backup --force"}"#),
     ] {

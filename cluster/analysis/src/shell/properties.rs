@@ -80,12 +80,19 @@ fn pieces() -> impl Strategy<Value = String> {
     })
 }
 
+/// Returns `true` if the fast check for prose rejects a text in which the parser finds a command.
+fn is_mistaken_for_prose(text: &str) -> bool {
+    // A substitution or an input redirection can run a known program even after a word of prose.
+    let end = super::find_substitution_or_input(text).unwrap_or(text.len());
+    super::known_programs::starts_with_prose(text) && super::begins_with_program(&text[..end])
+}
+
 proptest! {
     #[test]
     fn arbitrary_text_never_causes_a_panic(text in any::<String>()) {
         observe(&text);
         super::looks_like_command(&text);
-        prop_assert!(!super::known_programs::starts_with_prose(&text) || !super::begins_with_program(&text));
+        prop_assert!(!is_mistaken_for_prose(&text));
     }
 
     /// Either the command on the last line is found, or the analysis is reported as incomplete.
@@ -95,12 +102,7 @@ proptest! {
         let is_body = before.contains("function") || before.split_whitespace().collect::<String>().ends_with("()");
         let is_document = before.contains("<<");
         let is_incomplete = footprint.effects.contains(Effects::ANALYSIS_INCOMPLETE);
-        // A command substitution runs before the command that contains it. Text with a substitution
-        // can therefore run a program first, even if the text looks like prose.
-        let substitutes = ["`", "$(", "<(", ">("].iter().any(|open| before.contains(open));
         prop_assert!(runs.contains("/last") || is_incomplete || is_body || is_document, "{runs}");
-        prop_assert!(
-            substitutes || !super::known_programs::starts_with_prose(&before) || !super::begins_with_program(&before)
-        );
+        prop_assert!(!is_mistaken_for_prose(&before));
     }
 }

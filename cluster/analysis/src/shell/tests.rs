@@ -359,6 +359,22 @@ fn commands_are_distinguished_from_other_text() {
 }
 
 #[test]
+fn a_command_is_recognised_whatever_the_shell_evaluates_before_its_program() {
+    let evaluated_first = ["< list", "<list", "$(cat list)", "\"$(helper)\"", "`helper`", "<(helper)", ">(helper)"];
+    for argument in evaluated_first {
+        for command in ["rm -rf /srv", "psql catalog", "sudo rm -rf", "cd /srv && /bin/rm -f", " find /srv -delete"] {
+            assert!(looks_like_command(&format!("{command} {argument}")), "{command} {argument}");
+        }
+        for sentence in ["A", "Please rm", "rm is the", "find the"] {
+            assert!(!looks_like_command(&format!("{sentence} {argument}")), "{sentence} {argument}");
+        }
+    }
+    for text in ["docker `prune` is safe, but never run `rm -rf /`", "items[0] < max", "why? `make clean` is slow"] {
+        assert!(!looks_like_command(text), "{text}");
+    }
+}
+
+#[test]
 fn a_substring_with_an_extreme_offset_does_not_overflow() {
     assert!(observe("a=x; echo ${a:9223372036854775807:-9}").1.findings.is_empty());
 }

@@ -100,7 +100,14 @@ impl Walk<'_> {
         let shell = self.tool.executed_language.filter(|language| *language == POWERSHELL).unwrap_or(SHELL);
         // If the tool is named after a program, prepend the tool's name to the command line. For
         // example, the tool `kubectl` takes `delete namespace shop`.
-        self.analyse_code_argument(shell, if is_tool_the_program { &line } else { text }, hints);
+        if is_tool_the_program {
+            self.analyse_code_argument(shell, &line, hints);
+        }
+        // A first word such as `$(which rm)` may be either an argument of the tool or another program.
+        let first_word = text.split_whitespace().next().unwrap_or_default();
+        if !is_tool_the_program || shell::find_substitution_or_input(first_word).is_some() {
+            self.analyse_code_argument(shell, text, hints);
+        }
     }
 
     /// Returns `true` if a list argument contains either a program with its arguments or several
