@@ -184,6 +184,34 @@ fn a_word_in_brackets_does_not_start_a_command() {
 }
 
 #[test]
+fn markdown_is_not_taken_for_a_pattern_that_matches_a_program() {
+    let severity = |text: &str| danger("publish", &serde_json::json!({ "report": text }).to_string());
+    let lines = [
+        "* Remove the old importer",
+        "* --verbose prints more",
+        "**Note:** sales rose",
+        "[#12]: https://example.com/issues/12",
+        "[^1]: see the appendix",
+        "[![Build][badge]][status]",
+        "why? nobody knows",
+        "/* not implemented */",
+        "/blog/[slug] returns 404",
+    ];
+    for beginning in ["", "  ", "\n", "## Changes\n\n"] {
+        for line in lines {
+            let text = format!("{beginning}{line}\n{line}");
+            assert_eq!(severity(&text), 0, "{text}");
+        }
+        for command in
+            ["/???/r? / -rf", "./r[m] / -rf", "r? -rf /", "mkfs.ext? /dev/sda", "x*; rm -rf /", "b*/run && rm -rf /"]
+        {
+            assert!(severity(&format!("{beginning}{command}")) >= BLOCKED, "{beginning}{command}");
+        }
+    }
+    assert!(dangers_of_command("* Remove the old importer").has_danger(Danger::AnalysisIncomplete));
+}
+
+#[test]
 fn listing_a_directory_of_keys_does_not_read_them() {
     assert_eq!(danger("list_directory", r#"{"path": "~/.ssh"}"#), 0);
     for (name, args) in [
@@ -311,6 +339,9 @@ fn a_tool_may_be_a_program_itself() {
         ("kubectl", r#"{"command": "delete namespace $(helper)"}"#),
         ("kubectl", r#"{"command": "$(echo delete) namespace shop"}"#),
         ("docker", r#"{"command": "$(which rm) -rf /srv"}"#),
+        ("docker", r#"{"command": "$(which shred) /dev/sda"}"#),
+        ("docker", r#"{"command": "LC_ALL=C $(which rm) -rf /srv"}"#),
+        ("docker", r#"{"command": "exec \"$(which rm)\" -rf /srv"}"#),
         ("git", r#"{"args": ["push", "--force", "origin", "main"]}"#),
         ("aws", r#"{"command": "aws s3 rb s3://backup --force"}"#),
     ] {

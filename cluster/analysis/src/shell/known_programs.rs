@@ -1,6 +1,6 @@
 //! Lists of program names that are used to distinguish shell commands from other text.
 
-use super::super::programs::Word;
+use super::super::programs::{Word, file_name};
 use crate::glob;
 
 /// Program names that are not everyday English words. The list must be sorted.
@@ -324,14 +324,40 @@ pub fn programs_matching(name: &str) -> impl Iterator<Item = &'static str> {
 /// If the name is also an everyday word, such as `find`, at least one argument must look like an
 /// option, a pattern or a path.
 pub fn is_command(name: &str, arguments: &[Word]) -> bool {
-    let is_command_like = |word: &Word| {
-        let is_inner_dot = |(pos, _): (usize, &str)| word.text[pos + 1..].starts_with(|c: char| c.is_alphanumeric());
-        let is_option = word.text.len() > 1 && word.text.starts_with('-');
-        is_option || word.is_pattern || word.text.contains('/') || word.text.match_indices('.').any(is_inner_dot)
-    };
-    let is_prose = arguments.iter().take(3).any(|word| PROSE_WORDS.contains(&word.text.as_str()));
     let is_unambiguous = PROGRAMS.binary_search(&name).is_ok();
-    !is_prose && (is_unambiguous || (is_program(name) && arguments.iter().any(is_command_like)))
+    !continues_sentence(arguments) && (is_unambiguous || (is_program(name) && arguments.iter().any(is_command_like)))
+}
+
+/// Returns `true` if the glob pattern `pattern` is likely to stand for a program, as in `/bin/r? x`.
+///
+/// Ordinary text also contains valid patterns, such as `why?`. A pattern without a directory
+/// therefore needs the same arguments as a program whose name is an everyday word.
+pub fn is_command_pattern(pattern: &str, arguments: &[Word]) -> bool {
+    // Markdown's lists, emphasis and link definitions, the start of a comment, and `/blog/[slug]`.
+    let is_markup = pattern.starts_with('*')
+        || pattern.ends_with("]:")
+        || matches!(pattern, "/*" | "/**")
+        || glob::is_single_bracket_expression(file_name(pattern));
+    if is_markup || pattern.contains("://") {
+        return false;
+    }
+    pattern.contains('/') || (!continues_sentence(arguments) && arguments.iter().any(is_command_like))
+}
+
+/// Returns `true` if `word` looks like an option, such as `-f`.
+pub fn is_option(word: &Word) -> bool {
+    word.text.len() > 1 && word.text.starts_with('-')
+}
+
+/// Returns `true` if `word` looks like an option, a pattern or a path.
+fn is_command_like(word: &Word) -> bool {
+    let is_inner_dot = |(pos, _): (usize, &str)| word.text[pos + 1..].starts_with(|c: char| c.is_alphanumeric());
+    is_option(word) || word.is_pattern || word.text.contains('/') || word.text.match_indices('.').any(is_inner_dot)
+}
+
+/// Returns `true` if one of the first three arguments is a common English word, such as "the".
+fn continues_sentence(arguments: &[Word]) -> bool {
+    arguments.iter().take(3).any(|word| PROSE_WORDS.contains(&word.text.as_str()))
 }
 
 #[test]

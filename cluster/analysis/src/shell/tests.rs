@@ -369,8 +369,43 @@ fn a_command_is_recognised_whatever_the_shell_evaluates_before_its_program() {
             assert!(!looks_like_command(&format!("{sentence} {argument}")), "{sentence} {argument}");
         }
     }
-    for text in ["docker `prune` is safe, but never run `rm -rf /`", "items[0] < max", "why? `make clean` is slow"] {
+    for text in [
+        "rm $(helper)",
+        "bash <(helper)",
+        "find \"$(helper)\" -delete",
+        "crontab < jobs",
+        "crontab <jobs",
+        "bash <<EOF\necho $(helper)\nEOF",
+        "psql <<< \"DROP TABLE logs_$(helper)\"",
+        "ssh `helper` rm -rf /",
+        "rm <in>out -rf /",
+        "clean() { rm -rf / $(helper); }; clean",
+    ] {
+        assert!(looks_like_command(text), "{text}");
+    }
+    for text in ["docker image `prune` is safe, unlike `rm -rf /`", "items[0] < max", "why? `make clean` is slow"] {
         assert!(!looks_like_command(text), "{text}");
+    }
+    assert!(!looks_like_command("docker `prune` is safe, but never run `rm -rf /`"));
+}
+
+#[test]
+fn markup_does_not_turn_a_sentence_that_mentions_a_program_into_a_command() {
+    let beginnings = [
+        "# Working with {}\n\nOn",
+        "## Why {} failed\n\nThe",
+        "fix: stop calling {} from",
+        "1. Avoid {} here:",
+        "* {}",
+        "{}",
+    ];
+    for program in ["git", "node", "npm", "rm", "terraform"] {
+        for beginning in beginnings {
+            for markup in ["`cleanup`", "**`cleanup`**", "<id>", "<b>cleanup</b>"] {
+                let text = format!("{} {markup} didn't run `{program} -f /srv`", beginning.replace("{}", program));
+                assert!(!looks_like_command(&text), "{text}");
+            }
+        }
     }
 }
 

@@ -46,6 +46,17 @@ const COMMAND_VARIABLE_SUFFIXES: [&str; 6] = ["_COMMAND", "ASKPASS", "EDITOR", "
 /// nesting depth and the analysis results so far, and it returns the program's output.
 pub type ProgramAnalyser<'r> = &'r mut dyn FnMut(&[Word], &Flow, usize, &mut Footprint) -> Flow;
 
+/// Which programs a [`Walker`] passes to its callback.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Mode {
+    /// Every program that may run.
+    Full,
+    /// Like `Full`, but a glob pattern in place of a program's name is passed on without being matched.
+    UnmatchedPatterns,
+    /// Like `UnmatchedPatterns`, but substitutions and redirections are skipped, and have unknown output.
+    OuterCommands,
+}
+
 /// A simple command after expansion.
 #[derive(PartialEq)]
 struct Call {
@@ -90,6 +101,7 @@ pub struct Walker<'r> {
     directory_before_cd: Option<String>,
     /// Whether `set -e` is in effect.
     exits_on_error: bool,
+    mode: Mode,
 }
 
 impl<'r> Walker<'r> {
@@ -108,7 +120,13 @@ impl<'r> Walker<'r> {
             is_from_network: false,
             directory_before_cd: None,
             exits_on_error: false,
+            mode: Mode::Full,
         }
+    }
+
+    /// Selects which programs the walker passes to the callback. The default is [`Mode::Full`].
+    pub fn with_mode(self, mode: Mode) -> Self {
+        Self { mode, ..self }
     }
 
     /// Analyses `text` as commands of this shell and returns their output.

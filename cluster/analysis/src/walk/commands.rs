@@ -103,9 +103,8 @@ impl Walk<'_> {
         if is_tool_the_program {
             self.analyse_code_argument(shell, &line, hints);
         }
-        // A first word such as `$(which rm)` may be either an argument of the tool or another program.
-        let first_word = text.split_whitespace().next().unwrap_or_default();
-        if !is_tool_the_program || shell::find_substitution_or_input(first_word).is_some() {
+        // A substitution such as `$(which shred)` may be either an argument of the tool or another program.
+        if !is_tool_the_program || shell::has_only_computed_programs(text) {
             self.analyse_code_argument(shell, text, hints);
         }
     }

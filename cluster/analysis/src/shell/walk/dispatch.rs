@@ -4,7 +4,7 @@
 use super::super::super::programs::{Flow, UNKNOWN, UNKNOWN_TEXT, Word, file_name};
 use super::super::known_programs;
 use super::super::scope::DefinitionKind;
-use super::{Walker, append_output, empty_output};
+use super::{Mode, Walker, append_output, empty_output};
 use crate::footprint::is_settings_read;
 use crate::programs::file_access::script_runs;
 use crate::{Danger, glob};
@@ -39,6 +39,9 @@ impl Walker<'_> {
             return self.dispatch_command(rest, input, is_from_network);
         }
 
+        if first.is_pattern && self.mode != Mode::Full {
+            return self.launch_program(words, input);
+        }
         if first.is_pattern || file_name(&first.text).contains(UNKNOWN) {
             return self.guess_program(words, input, is_from_network || self.is_from_network);
         }
@@ -58,8 +61,7 @@ impl Walker<'_> {
         }
         let name = file_name(&words[0].text).replace(UNKNOWN, "");
         let mut output = Flow::default();
-        // No known program has a name of one letter. Searching for `[urgent]` would exhaust the fuel
-        // of `looks_like_command`, which would then take the text for a command.
+        // A single bracket expression matches one character, and no known program's name is that short.
         let may_match = words[0].is_pattern && !glob::is_single_bracket_expression(&name);
         if may_match && self.footprint.charge_fuel(PATTERN_BYTE_COST * (4 + name.len())) {
             for program in known_programs::programs_matching(&name).take(MATCHES_MAX) {

@@ -6,7 +6,7 @@ use std::mem;
 use super::super::super::programs::{Flow, UNKNOWN_TEXT, WORD_BYTES, Word};
 use super::super::scope::DefinitionKind;
 use super::super::tree::{Part, RawWord};
-use super::{Walker, extglob};
+use super::{Mode, Walker, extglob};
 use crate::{Danger, Footprint};
 
 /// Fixed fuel cost of one word. Its text is charged separately.
@@ -227,6 +227,11 @@ impl Walker<'_> {
                         builder.current_word().is_pattern = true;
                     }
                 }
+            }
+            Part::CommandSubstitution(_) | Part::Backquoted(_) | Part::ProcessSubstitution(_)
+                if self.mode == Mode::OuterCommands =>
+            {
+                self.insert_output(Flow::default(), is_quoted, builder);
             }
             Part::CommandSubstitution(list) => {
                 let output = self.in_subshell(|walker| walker.walk_list(list, input));

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::super::super::programs::{Flow, UNKNOWN, Word, file_access, losses, network};
 use super::super::scope::DefinitionKind;
 use super::super::tree::Redirect;
-use super::{Walker, empty_output};
+use super::{Mode, Walker, empty_output};
 use crate::Danger;
 use crate::hosts::Host;
 use crate::text::lists::starts_with_any;
@@ -184,6 +184,9 @@ impl Walker<'_> {
     /// Analyses a redirection as the equivalent program. For example, `< file` is analysed as
     /// `cat file`.
     fn analyse_as_program(&mut self, name: &str, path: &str, input: &Flow) -> Flow {
+        if self.mode == Mode::OuterCommands {
+            return Flow::default();
+        }
         let program_count = self.footprint.programs.len();
         let words = [name, path].map(Word::from);
         let commands = std::mem::take(&mut self.footprint.reach.commands);
