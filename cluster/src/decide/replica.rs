@@ -43,6 +43,8 @@ pub struct PartitionReplica {
     is_retired: AtomicBool,
     /// Monotonic time at which the partition was last seen to have a working leader.
     had_leader_at: Mutex<Option<Duration>>,
+    /// Whether [`PartitionReplica::has_been_available`] has returned `true`.
+    was_available: AtomicBool,
     /// The error that made this replica's latest attempt to begin a leadership term fail, if any.
     pub leadership_error: Mutex<Option<Problem>>,
     /// Nodes that may still store key-encryption keys that must be destroyed, according to the
@@ -70,6 +72,7 @@ impl PartitionReplica {
             leader_state,
             is_retired,
             had_leader_at: Mutex::default(),
+            was_available: AtomicBool::new(false),
             leadership_error: Mutex::default(),
             nodes_with_retired_keks,
         })
@@ -89,9 +92,29 @@ impl PartitionReplica {
         self.had_leader_at.lock().is_some_and(|at| now.saturating_sub(at) < 3 * HOUSEKEEPING_INTERVAL)
     }
 
-    /// Returns `true` if the partition has had a working leader since this replica started.
-    pub fn has_had_leader(&self) -> bool {
-        self.had_leader_at.lock().is_some()
+    /// Returns `true` if the partition can make decisions as far as this replica can tell, or could
+    /// during an earlier call.
+    ///
+    /// That takes more than an election. The first leader must create a key-encryption key, and every
+    /// leader must have that key and contact the control group on behalf of the partition. A follower
+    /// cannot check its leader, and after a restart it relies on the leader that it remembers.
+    pub fn has_been_available(&self) -> bool {
+        if self.was_available.load(Ordering::Relaxed) {
+            return true;
+        }
+        if !self.has_leader() {
+            return false;
+        }
+
+        let Some(kek_id) = self.machine.lock().ledger.subjects().current_kek_id() else { return false };
+        if let Some(leader_state) = self.leader_state() {
+            let has_kek = self.context.keys.kek_store.get(self.group.id(), kek_id).is_some();
+            if !has_kek || leader_state.check_control_contact().is_err() {
+                return false;
+            }
+        }
+        self.was_available.store(true, Ordering::Relaxed);
+        true
     }
 
     /// Stops this replica's tasks. Call this before replacing the replica with a new one.

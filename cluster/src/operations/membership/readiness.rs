@@ -22,8 +22,8 @@ use crate::operations::membership::diagnosis::BACKUP_OUTAGE;
 use crate::runtime::backup_state::CATALOG_CHECK;
 use crate::runtime::bootstrap::StopReason;
 
-/// Maximum time after its start for which a node waits for the first leaders of its partitions.
-const FIRST_ELECTION_WAIT: Duration = Duration::from_secs(30);
+/// Maximum time after its start for which a node waits until its partitions can make decisions.
+const STARTUP_WAIT_MAX: Duration = Duration::from_secs(30);
 
 impl Membership {
     /// Runs all readiness checks and returns their results by name. The checks test progress, not
@@ -171,8 +171,8 @@ impl Membership {
         }
     }
 
-    /// Fails if this node is isolated or unreachable, or if it has just started and an election is about
-    /// to finish.
+    /// Fails if this node is isolated or unreachable, or if it has just started and a partition is about
+    /// to become available.
     fn check_leaders(&self) -> Result<String, String> {
         // A replica remembers its last leader, and an extended revocation bound keeps the check of the
         // control group passing. Neither shows that the node is cut off.
@@ -183,16 +183,25 @@ impl Membership {
         }
 
         let partitions = self.stable_partitions();
+        let describe = |group: GroupId| format!("partition {group} has no leader that can make decisions");
+        if self.env.clock.now().saturating_sub(self.started.0) < STARTUP_WAIT_MAX {
+            // Check every replica before returning, so that each one records when it is available.
+            let starting: Vec<_> = partitions.iter().filter(|replica| !replica.has_been_available()).collect();
+            for replica in starting {
+                if self.reaches_quorum(replica.group.id()) {
+                    return Err(describe(replica.group.id()));
+                }
+            }
+        }
+
         let leaderless: Vec<_> = partitions.iter().filter(|replica| !replica.has_leader()).collect();
         let Some(first) = leaderless.first() else { return Ok("every partition on this node has a leader".to_owned()) };
-        let detail = format!("partition {} has no leader that can make decisions", first.group.id());
+        let detail = describe(first.group.id());
 
         let is_isolated = leaderless.len() == partitions.len() && !self.reaches_quorum(GroupId::CONTROL);
-        let is_starting = self.env.clock.now().saturating_sub(self.started.0) < FIRST_ELECTION_WAIT
-            && leaderless.iter().any(|replica| !replica.has_had_leader() && self.reaches_quorum(replica.group.id()));
         // The partition may have a leader that cannot connect to this node.
         let is_unreachable = self.check_inbound().is_err();
-        if is_isolated || is_starting || is_unreachable || probe::planted("leaderless-partition-fails-readiness") {
+        if is_isolated || is_unreachable || probe::planted("leaderless-partition-fails-readiness") {
             return Err(detail);
         }
         Ok(format!("{detail}; run `nethical status`"))
